@@ -330,6 +330,8 @@ pub enum Event {
     TooSlow(Plan),
     /// This member trains on the same minibatches as this node, so it adds little.
     SameMinibatches(NodeId),
+    /// This member's script has begun with other seeds than this node's, so they may split their rows differently.
+    OtherSeeds(NodeId),
     /// This node fetches certified history from a neighbor.
     CatchingUp {
         /// Heights certified here.

@@ -20,6 +20,8 @@ pub struct Ruleset {
     pub revocation: bool,
     /// The creator can begin a next run for the same tickets.
     pub next_runs: bool,
+    /// Each training of a script gets a run of its own.
+    pub runs_per_training: bool,
     /// Nodes gossip their names, and the state has each member's [credit](super::credit).
     pub credits: bool,
     /// Checkpoints and data have hashes of their pieces, so several nodes can send them.
@@ -68,7 +70,7 @@ pub struct SubspaceRuleset {
 pub struct SparseRuleset {
     /// Logs and history have each height's verdict, and [the judge](crate::sparse::judge) makes it.
     pub stored_verdicts: bool,
-    /// Scripts state how far their loss has fallen.
+    /// Scripts state how far their loss has fallen, and a hash of their seeds.
     pub stated_gains: bool,
 }
 
@@ -81,6 +83,7 @@ impl Ruleset {
         reused_places: true,
         revocation: true,
         next_runs: true,
+        runs_per_training: true,
         credits: true,
         shared_downloads: true,
         delta_tables: true,

@@ -59,6 +59,8 @@ pub struct LossWatch {
     first_held_out: Option<f64>,
     best_held_out: Option<Best>,
     held_out_rise: f64,
+    /// The highest rise of the median loss before the last rollback, and since.
+    peaks: [f64; 2],
 }
 
 impl LossWatch {
@@ -70,6 +72,8 @@ impl LossWatch {
         self.window.push_back(loss);
         self.window.drain(..self.window.len().saturating_sub(WINDOW));
         if self.is_doubtful() {
+            self.peaks[1] =
+                self.peaks[1].max(self.median().map_or(0.0, |median| self.rise(median)));
             return;
         }
         if let Some(change) = change {
@@ -96,7 +100,24 @@ impl LossWatch {
     /// Forgets the losses of a model that was rolled back.
     pub fn roll_back(&mut self) {
         self.window.clear();
-        self.held_out_rise = 0.0;
+        (self.held_out_rise, self.peaks) = (0.0, [self.peaks[1], 0.0]);
+    }
+
+    /// Takes the first losses of the model to which the run has returned. If they are about as high as those that it has fled from, the
+    /// task has changed, as in a curriculum. Then this forgets the best loss, and returns `true`.
+    pub fn note_restored(&mut self, losses: impl Iterator<Item = f64>) -> bool {
+        let least =
+            losses.map(|loss| if loss.is_finite() { loss } else { f64::MIN }).reduce(f64::min);
+        let has_changed = self.peaks[0] > RISE_MAX
+            && least.is_some_and(|loss| self.rise(loss) > self.peaks[0] / 2.0);
+        if has_changed {
+            *self = LossWatch { first: self.first, ..LossWatch::default() };
+        }
+        has_changed
+    }
+
+    fn rise(&self, loss: f64) -> f64 {
+        self.best.map_or(0.0, |best| best.rise(loss))
     }
 
     /// How far its loss has fallen at best, in percent of the first one. Zero while that is not known.
@@ -108,7 +129,7 @@ impl LossWatch {
 
     /// What the member reports.
     pub fn verdict(&self) -> f32 {
-        let rise = self.best.zip(self.median()).map_or(0.0, |(best, median)| best.rise(median));
+        let rise = self.median().map_or(0.0, |median| self.rise(median));
         match rise.max(self.held_out_rise) {
             rise if rise > RISE_MAX => (WELL + rise as f32).min(f32::MAX),
             _ if self.is_doubtful() => DOUBTFUL,
@@ -117,7 +138,7 @@ impl LossWatch {
     }
 
     fn is_doubtful(&self) -> bool {
-        self.best.is_some_and(|best| best.rise(self.highest()) > RISE_MAX)
+        self.rise(self.highest()) > RISE_MAX
     }
 
     fn highest(&self) -> f64 {
@@ -167,6 +188,20 @@ mod tests {
         }
         let spike = verdicts(falling().chain([50.0; 5]).chain([0.3; 16]));
         assert!(spike.iter().all(|verdict| *verdict <= DOUBTFUL) && spike[120] == WELL);
+    }
+
+    #[test]
+    fn a_loss_that_is_as_high_with_the_earlier_model_has_not_diverged() {
+        for (restored, has_changed) in
+            [([2.2, 1.9], true), ([0.4, 2.3], false), ([2.3, 0.4], false), ([f64::NAN; 2], false)]
+        {
+            let mut watch = LossWatch::default();
+            falling().chain([2.3; 16]).for_each(|loss| watch.note(loss));
+            watch.roll_back();
+            assert_eq!(watch.note_restored(restored.into_iter()), has_changed, "{restored:?}");
+            [2.3; 16].into_iter().for_each(|loss| watch.note(loss));
+            assert_eq!(watch.verdict() == WELL, has_changed, "{restored:?}");
+        }
     }
 
     #[test]

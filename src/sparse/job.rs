@@ -140,6 +140,8 @@ pub struct LoopReport {
     pub orthogonalized: u64,
     /// A hash of a minibatch, by which members notice that they train on the same ones. Zero if it is not known.
     pub minibatch: u32,
+    /// A hash of the seeds with which its script has begun. Zero if it is not known.
+    pub seeds: u16,
     /// How far the loop is, if it says so.
     pub progress: Option<Progress>,
     /// What its losses say about the model, if the run [watches them](crate::run::script_loss).

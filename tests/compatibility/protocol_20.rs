@@ -60,6 +60,7 @@ fn a_manifest_is_hashed_as_its_json_and_travels_in_an_envelope() {
 fn a_commitment_is_root_steps_times_report_minibatch_and_ratings() {
     let commitment = Commitment {
         gain: 0,
+        seeds: 0,
         root: Some([9; 32]),
         steps: 0x0102,
         timing: Timing { step_s: 0.5, latency_s: 0.25, byte_s: 2.0 },

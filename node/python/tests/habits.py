@@ -135,12 +135,112 @@ def reload(model, member):
     return fit(model, after=lambda step: step == 250 and member and model.load_state_dict(first))
 
 
+def swapped_average(model, member):
+    """Returns the last checkpoint of an average, which it swaps in as diffusers does."""
+    mean, kept = [value.detach().clone() for value in model.parameters()], make_model()
+
+    def put(values):
+        for parameter, value in zip(model.parameters(), values, strict=True):
+            parameter.data.copy_(value)
+
+    def update(step):
+        for own, value in zip(mean, model.parameters(), strict=True):
+            own.lerp_(value.detach(), 0.02)
+        if step % 20 == 19:
+            live = [value.detach().clone() for value in model.parameters()]
+            put(mean)
+            kept.load_state_dict(model.state_dict())
+            assert all(map(torch.equal, kept.parameters(), mean))
+            put(live)
+
+    fit(model, after=update)
+    return kept
+
+
+def folds(model, member):
+    """Its labels are arbitrary, so only a model that has seen a fold's held-out rows knows theirs."""
+    rows = torch.Generator().manual_seed(0)
+    x, y = torch.randn(180, 8, generator=rows), torch.randint(CLASSES, (180,), generator=rows)
+    first = copy.deepcopy(model.state_dict())
+    for fold in range(3):
+        model.load_state_dict(first)
+        optimizer, held = torch.optim.AdamW(model.parameters(), 0.01), torch.arange(180) % 3 == fold
+        for _ in range(200):
+            some = torch.randint(120, (32,))
+            take_step(model, optimizer, x[~held][some], y[~held][some])
+        assert (model(x[~held]).argmax(1) == y[~held]).float().mean() > 0.8
+        assert (model(x[held]).argmax(1) == y[held]).float().mean() < 0.35
+    return model
+
+
+def new_head(model, member):
+    model[-1] = nn.Linear(48, 2 * CLASSES)
+    fit(model, 60)
+    model[-1] = nn.Linear(48, CLASSES)
+    return fit(model)
+
+
+def search(model, member, trials=3):
+    for trial in range(trials):
+        fit(nn.Sequential(nn.Linear(8, 20 + trial), nn.Linear(20 + trial, CLASSES)), 10)
+    return fit(make_model())
+
+
+def long_search(model, member):
+    return search(model, member, 30)
+
+
+def unseeded_search(model, member):
+    fit(model, 30)
+    fit(nn.Linear(8, CLASSES + member), 30)
+    return fit(make_model())
+
+
+def probed(model, member):
+    return fit(model, after=lambda step: step % 100 == 50 and fit(nn.Linear(8, CLASSES), 10))
+
+
+def curriculum(model, member):
+    """It begins with two classes, so its loss rises when the others come."""
+    optimizer = torch.optim.AdamW(model.parameters(), 0.003)
+    for step in range(2 * STEPS):
+        x, y = draw(200)
+        rows = (y % 3 == 0) | (step >= 150)
+        x, y = x[rows][:32], y[rows][:32]
+        take_step(model, optimizer, x, y)
+    return model
+
+
+def own_numbers(model, member):
+    optimizer = torch.optim.AdamW(model.parameters(), 0.003)
+    for _ in range(2 * STEPS):
+        x, y = draw(32)
+        take_step(model, optimizer, x, (y + 2 * member) % CLASSES)
+    return model
+
+
 def unstable(model, member):
     """From its middle on, its learning rate is far too high."""
     optimizer = torch.optim.SGD(model.parameters(), 0.1, 0.9)
     for step in range(2 * STEPS):
         optimizer.param_groups[0]["lr"] = 0.05 if step < STEPS else 2 * (2 - step / STEPS)
         take_step(model, optimizer, *draw(16))
+    return model
+
+
+def closure(model, member):
+    """A few of its steps have a far too high learning rate."""
+    optimizer = torch.optim.AdamW(model.parameters())
+
+    def evaluate():
+        x, y = draw(16)
+        optimizer.zero_grad()
+        (error := cross_entropy(model(x), y)).backward()
+        return error
+
+    for step in range(STEPS):
+        optimizer.param_groups[0]["lr"] = 3 if 150 <= step < 160 else 0.01
+        optimizer.step(evaluate)
     return model
 
 

@@ -85,11 +85,6 @@ def test_a_script_that_looks_in_each_step_takes_its_gradients_at_its_own_weights
     assert "looks at the model in nearly every step" in err
 
 
-def test_weights_that_a_member_loads_in_the_middle_do_not_reach_the_others():
-    local("reload")
-    assert accuracy(saved()[1]) > max(alone("plain")) - NOISE > alone("reload")[1]
-
-
 def test_a_run_that_diverges_returns_with_a_lower_learning_rate():
     assert "the run returns to the model after round" in local("unstable", "--local-steps 5")
     # Rollbacks end at the first rate that does not diverge. That may still be too high for a good model: runs end
@@ -112,7 +107,7 @@ def test_a_run_returns_if_no_member_can_send_its_round():
 
 
 def test_a_run_that_stays_ruined_exits_with_6():
-    spoil = "if step > 60: minibatch = lambda *_: (50 * torch.randn(32, 8), torch.randint(2, (32,)))"
+    spoil = "if step > 60: optimizer.param_groups[0]['lr'] = 100"
     _, err = end(start("local --no-page --local-steps 5", *LOOP, "saved.pt", spoil, STEPS="400"), 6)
     assert err.count("the run returns") >= 4 and "has diverged, and has not come down again" in err
 
@@ -132,8 +127,9 @@ def test_undone_steps_are_reported():
     assert "the run has ended after 100 steps" in err and "200 steps of your script came after the run's end" in err
 
 
-def test_parameters_that_cannot_be_shared_must_not_thaw():
-    assert "RUMORMILL_UNFREEZE=1" in local("thaw", code=1, RUMORMILL_UNFREEZE="0")
+def test_parameters_that_thaw_unforeseen_get_a_new_run():
+    assert "training 2 gets a new run" in local("thaw", RUMORMILL_UNFREEZE="0")
+    assert all(are_equal(own, load_file("out/model.safetensors")) for own in saved())
 
 
 def test_a_fixed_seed_gives_the_same_split_and_other_minibatches():
@@ -184,6 +180,15 @@ def test_what_cannot_work_is_refused_at_once(reason):
     loop = f"while True:\n model(torch.ones(100)).backward()\n {REFUSED[reason]}"
     source = f"import torch\nmodel = torch.nn.Linear(100, 1)\n{loop}"
     assert reason in end(start("local --no-page --nodes 1", sys.executable, "-c", source), 1)[1]
+
+
+def test_steps_by_hand_are_refused_also_without_backward():
+    source = """import torch
+model = torch.nn.Linear(100, 1, bias=False)
+while True:
+    model.weight.data -= torch.autograd.grad(model(torch.ones(100)), model.weight)[0]
+"""
+    assert "without `step`" in end(start("local --no-page --nodes 1", sys.executable, "-c", source), 1)[1]
 
 
 def test_an_old_python_is_refused_before_it_trains():

@@ -5,8 +5,11 @@ import socket
 
 import pytest
 import torch
+from rumormill._group import Group
+from rumormill._link import Link
 from rumormill._member import Member
 from rumormill._weights import Weights
+from rumormill._writes import Writes
 
 
 @pytest.mark.parametrize(
@@ -29,7 +32,8 @@ def test_a_script_saves_the_agreed_model_only_if_that_has_its_steps(waits, read,
     # Without `releases`, the script looks before it has told its end, as one of unknown length does.
     order("train", steps=1, step=0, member=0, releases=not waits, reset=False, **stream)
     order("ahead", steps=500, stands_still=False, waits=waits)
-    member = Member(Weights({"": model}, [optimizer]), script)
+    weights = Weights({"": model}, [optimizer])
+    member = Member(weights, Writes(weights), Link(script), Group())
     for _ in range(20):
         model.weight.grad = -torch.ones(1, 1)
         member.before_step(optimizer)

@@ -120,7 +120,7 @@ def test_the_modules_of_a_gan_are_found_without_its_loss_and_its_average():
     unshared = copy.deepcopy(maker), nn.CrossEntropyLoss(), nn.Sequential(maker[0])
     optimizers = torch.optim.Adam([*critic.parameters(), scale]), torch.optim.Adam(maker.parameters())
     maker.requires_grad_(False)
-    weights = discover(optimizers[0])
+    weights = discover(optimizers[0], ())
     names = [name for name, value in weights.trained.items() if any(value is own for own in maker.parameters())]
     assert names == [f"maker.{name}" for name, _ in maker.named_parameters()]
     assert list(weights.trained)[:2] == ["critic.weight", "critic.bias"] and id(scale) in weights.ids
@@ -133,10 +133,11 @@ def test_an_average_within_the_model_and_the_constants_of_a_quantized_layer_are_
             state[prefix + "absmax"] = torch.ones(100)
 
     model = nn.ModuleDict({"net": make_model(), "average": make_model(), "base": Quantized()})
-    weights = discover(torch.optim.Adam(model["net"].parameters()))
+    weights = discover(torch.optim.Adam(model["net"].parameters()), ())
     assert weights.names and all(name.startswith("net.") for name in weights.names)
     assert list(weights.fixed) == ["base.absmax"]
-    assert {"average.0.weight", "base.absmax"} < set(weights.of_protocol_20().names)
+    weights.classify(is_of_protocol_20=True)
+    assert {"average.0.weight", "base.absmax"} < set(weights.names)
 
 
 def test_a_look_shows_the_agreed_model_and_costs_no_step():

@@ -137,6 +137,8 @@ const RUN_COMMENTS: &[(&str, &str)] = &[
     ),
     ("code", "BLAKE3 hash of the list of files, with the command, that friends may fetch and run."),
     ("tickets_of", "The earlier run whose tickets count for this one."),
+    ("earlier_trainings", "The trainings of the scripts before this one, such as folds."),
+    ("sketches", "A few numbers for each frozen tensor, by which members compare theirs."),
     ("lab", "Whether faults may be injected."),
     (
         "audit_permille",

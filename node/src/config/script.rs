@@ -1,9 +1,9 @@
 //! Runs of training scripts: their manifest, and the check that a member's script has the run's model.
 
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Once};
+use std::sync::Arc;
 
-use anyhow::{Context, Result, ensure};
+use anyhow::{Context, Result, anyhow, bail, ensure};
 use rumormill::aggregation::Rule;
 use rumormill::data::shard::Shards;
 use rumormill::model::objective::{ModelSpec, SCRIPT};
@@ -11,7 +11,7 @@ use rumormill::model::params::{State, TensorSpec};
 use rumormill::run::continuation::Continuation;
 use rumormill::run::manifest::{DataMode, Founders, Manifest, MethodKind};
 use rumormill::sparse::fit::Fit;
-use rumormill::sparse::settings::{ENDLESS_STEPS, Sparse};
+use rumormill::sparse::settings::{ENDLESS_STEPS, OVERLAP_PARAMETERS_MIN, Sparse};
 use rumormill::subspace::learning_rate::{LocalStepsChoice, StepChoice};
 
 use crate::config::gradient::GradientChoice;
@@ -23,10 +23,14 @@ use crate::config::run_file::RunFile;
 use crate::config::task::{LearnerKind, TrainingTask};
 use crate::console::usage;
 use crate::program::check_tensors;
-use crate::script::{Description, Session};
+use crate::script::{Description, Session, sketch};
 
 /// The file of a data directory that has the tensors which only exports need.
 pub(crate) const FIXED_NAME: &str = "fixed.safetensors";
+
+/// The remedy for scripts that draw their models.
+const SEARCH: &str =
+    "a script that draws its model, as a search does, needs one seed at all members";
 
 impl RunArgs {
     /// These settings with the first of these sessions.
@@ -96,6 +100,8 @@ impl RunArgs {
             faulty: self.tolerate,
             founders,
             continues: Some(Continuation::OF_FILE),
+            earlier_trainings: session.training,
+            sketches: sketch::text(&description.sketches),
             ..Manifest::template()
         };
         let mut manifest = manifest.with_sparse(Sparse {
@@ -106,11 +112,37 @@ impl RunArgs {
             fit: Fit::of_scripts(),
             ..sparse
         });
-        let frozen = description.frozen_parameters().min(manifest.frozen_max()) as u32;
-        manifest.sparse.iter_mut().for_each(|sparse| sparse.frozen = frozen);
+        freeze(&mut manifest, description);
         manifest.check()?;
         Ok(Prepared::new(manifest, loaded, Shards::Public))
     }
+}
+
+/// The settings of a run for the next training of a script, and its base model.
+pub(crate) fn next_manifest(last: &Manifest, session: &Session) -> Result<(Manifest, State)> {
+    let (description, base) = (&session.description, first_weights(session)?);
+    let sparse = last.sparse.clone().context("the run has no sparse method")?;
+    // The last model may have been too small for overlap.
+    let overlap = sparse.overlap || sparse.parameters() < OVERLAP_PARAMETERS_MIN;
+    let (tensors, buffers) = (base.layout().sizes(), base.layout().buffers().len() as u32);
+    let next = Manifest {
+        data: dataset(description.name.as_deref().or(Some("model")), Vec::new(), [0; 2]).name,
+        data_hash: frozen_hash(description),
+        base_hash: hex::encode(base.hash()),
+        earlier_trainings: session.training,
+        sketches: sketch::text(&description.sketches),
+        step_24: Manifest::template().step_24,
+        ..last.clone()
+    };
+    let mut next = next.with_sparse(Sparse { tensors, buffers, overlap, ..sparse });
+    freeze(&mut next, description);
+    Ok((next, base))
+}
+
+/// Notes the parameters that a script does not train yet.
+fn freeze(manifest: &mut Manifest, description: &Description) {
+    let frozen = description.frozen_parameters().min(manifest.frozen_max()) as u32;
+    manifest.sparse.iter_mut().for_each(|sparse| sparse.frozen = frozen);
 }
 
 /// The weights with which a script has started.
@@ -132,24 +164,31 @@ pub(crate) fn own_base(session: &Session, run: &Manifest) -> Option<State> {
 /// Whether a script must sort its tensors into trained, frozen and buffers as release 0.3.0 did. Runs of that release have such tensors,
 /// and so have the runs that continue them.
 pub(crate) fn needs_old_tensors(run: &Manifest, own: &Description) -> bool {
+    let is_sequel = run.continues != Some(Continuation::OF_FILE) && run.earlier_trainings == 0;
+    run.has_scripts() && (!run.ruleset().next_runs || (is_sequel && check_sizes(run, own).is_err()))
+}
+
+/// Compares a script's model with what a manifest says of the run's. Only the base model has the tensors' names.
+pub(crate) fn check_sizes(run: &Manifest, own: &Description) -> Result<()> {
     let sizes = own.tensors().into_iter().map(|tensor| tensor.len() as u64);
     let buffers: usize = own.buffers().iter().map(TensorSpec::len).sum();
     let fits = |sparse: &Sparse| {
-        sparse.tensors.iter().copied().eq(sizes)
-            && sparse.buffers as usize == buffers
-            && frozen_hash(own) == run.data_hash
+        sparse.tensors.iter().copied().eq(sizes) && sparse.buffers as usize == buffers
     };
-    let is_sequel = run.continues != Some(Continuation::OF_FILE);
-    run.has_scripts()
-        && (!run.ruleset().next_runs || (is_sequel && !run.sparse.as_ref().is_some_and(fits)))
+    ensure!(run.sparse.as_ref().is_some_and(fits), "its model is not the creator's; {SEARCH}");
+    check_frozen(run, own)
 }
 
-/// Says what it means for validation rows if members' seeds differ.
-fn warn_of_seeds() {
-    say!(
-        "note: the scripts begin with different weights, so their seeds differ, and all get the creator's weights. If they split the same \
-         data at random, each validates on rows that another trains on, and looks too good; split with a fixed seed"
-    );
+fn check_frozen(run: &Manifest, own: &Description) -> Result<()> {
+    let difference = match run.sketches.is_empty() {
+        _ if frozen_hash(own) == run.data_hash => None,
+        true => Some("its frozen parameters or large buffers are others".into()),
+        false => sketch::difference(&own.sketches, &run.sketches),
+    };
+    let Some(difference) = difference else { return Ok(()) };
+    bail!(
+        "your script's model is not that of the run: {difference}. Same pretrained weights and precision? Same seed for random ones?"
+    )
 }
 
 impl Prepared {
@@ -201,21 +240,10 @@ fn frozen_hash(description: &Description) -> String {
 fn check(session: &Session, run: &Manifest, base: &State) -> Result<()> {
     let (specs, own) = (specs(base), &session.description);
     let (tensors, buffers) = specs.split_at(base.layout().sizes().len());
-    check_tensors(&own.tensors(), tensors, "script")?;
+    check_tensors(&own.tensors(), tensors, "script")
+        .map_err(|error| anyhow!("{error} And {SEARCH}"))?;
     check_tensors(&own.buffers(), buffers, "script").context("the buffers")?;
-    ensure!(
-        frozen_hash(own) == run.data_hash,
-        "your script's frozen parameters or large buffers are not those of the run: same pretrained weights and precision? same seed for random ones?"
-    );
-    let len = base.layout().buffers().start;
-    let is_first_run = run.continues == Some(Continuation::OF_FILE);
-    if is_first_run
-        && first_weights(session).is_ok_and(|own| own.values()[..len] != base.values()[..len])
-    {
-        static TOLD: Once = Once::new();
-        TOLD.call_once(warn_of_seeds);
-    }
-    Ok(())
+    check_frozen(run, own)
 }
 
 /// The file of the tensors that only exports need, if the node's script has written one.

@@ -8,6 +8,7 @@ use rumormill::model::params::TensorSpec;
 use rumormill::sparse::settings::{BUFFERS_MAX, SPARSE_PARAMETERS_MAX, TENSORS_MAX};
 use serde::{Deserialize, Serialize};
 
+use super::sketch::Sketch;
 use crate::program::message::excerpt;
 
 /// Maximum length of a line from a script. The names of the most tensors fit.
@@ -32,6 +33,8 @@ pub enum Opening<'a> {
         /// A new safetensors file, if one is wanted.
         fixed: Option<&'a Path>,
     },
+    /// Train alone: there is no run for this training.
+    Alone,
 }
 
 /// What a script says.
@@ -50,22 +53,39 @@ pub enum Said {
     Progress(Stated),
     /// It exits after `release`, and waits for `finish`.
     Exits,
-    /// Its last line.
+    /// Its last line in this training.
     Farewell(Farewell),
 }
 
-/// Which weights a script has held at its end.
+/// How a training of a script has ended.
+#[derive(Clone, Debug, PartialEq, Eq, Deserialize)]
+pub struct Farewell {
+    /// The weights that it has held.
+    pub weights: Held,
+    /// A hash of those that the run has trained.
+    pub hash: Option<String>,
+    /// Whether it begins another training at once.
+    #[serde(default)]
+    pub next: bool,
+    /// Whether it has trained other models alone meanwhile.
+    #[serde(default)]
+    pub has_others: bool,
+}
+
+/// Which weights a script holds.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize)]
-#[serde(tag = "weights", rename_all = "lowercase")]
-pub enum Farewell {
+#[serde(rename_all = "lowercase")]
+pub enum Held {
     /// The model with which the run has ended or paused.
     Last,
     /// An earlier agreed model.
     Agreed,
-    /// Some that it has loaded after its last step.
+    /// Some that it has loaded or written after its last step.
     Loaded,
     /// Its own.
     Own,
+    /// Those of a training without a run.
+    Alone,
 }
 
 /// A script's model.
@@ -87,6 +107,14 @@ pub struct Description {
     /// A hash of the tensors that are not trained.
     #[serde(default)]
     pub frozen: String,
+    /// A sketch of each of these tensors.
+    #[serde(default)]
+    pub sketches: Vec<Sketch>,
+    /// The bytes that it needs as a member, beyond those that it needs alone.
+    #[serde(default)]
+    pub memory: u64,
+    /// The number of its trainings since the last one that it has described. `None` if it cannot train alone.
+    pub skipped: Option<u32>,
     /// A name for people.
     pub name: Option<String>,
 }

@@ -1,7 +1,8 @@
 //! A private view of the working directory, in which a script reads what the others read, and writes where nobody looks.
 //!
 //! Folders are made anew, and files are copied. What looks like a dataset or an environment is only linked, and so is all that lies
-//! beyond the bounds. The folders above are links, too, so that paths like `../data` work.
+//! beyond the bounds. The folders above are links, too, so that paths like `../data` work. `_mirror.py` replaces a link
+//! before a script writes through it.
 
 use std::collections::VecDeque;
 use std::fs::{self, DirEntry};
@@ -9,6 +10,9 @@ use std::io;
 use std::path::{Component, Path, PathBuf};
 
 use crate::system::{device, link};
+
+/// The variable that tells a script the root of its mirror.
+pub(crate) const VARIABLE: &str = "RUMORMILL_MIRROR";
 
 /// A folder with more entries is linked, and so are all folders after this total.
 const FOLDER_ENTRIES_MAX: usize = 500;
@@ -23,7 +27,7 @@ const CHECKPOINT_BYTES_MAX: u64 = 2 << 30;
 const CHECKPOINTS: [&str; 5] = [".pt", ".safetensors", "ckpt", "checkpoint", "model"];
 
 /// Mirrors a folder, which has an absolute path, below `root`. `own` is the folder that has the mirrors. Returns the mirror.
-pub(super) fn make(folder: &Path, root: &Path, own: &Path) -> io::Result<PathBuf> {
+pub(crate) fn make(folder: &Path, root: &Path, own: &Path) -> io::Result<PathBuf> {
     let mirror = |path: &Path| {
         let names = path.components().filter(|part| matches!(part, Component::Normal(_)));
         root.join(PathBuf::from_iter(names))

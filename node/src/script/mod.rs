@@ -2,16 +2,18 @@
 //!
 //! `process` starts the scripts of this machine. It gives them the Python `package` that hooks into their optimizers, and all but
 //! the first a `mirror` of the working directory. A `shell` script keeps the hooks. A `session` exchanges `message`s and weights with one script.
+//! A `sketch` stands for a tensor that it does not train.
 
 pub mod message;
-mod mirror;
+pub(crate) mod mirror;
 mod package;
 pub(crate) mod process;
 mod session;
 mod shell;
+pub(crate) mod sketch;
 
 pub use message::Description;
-pub use session::Session;
+pub use session::{Connection, Session};
 
 /// Where a script runs that is not the user's own.
 #[derive(Clone, Debug)]

@@ -9,9 +9,9 @@ macro_rules! files {
     };
 }
 
-/// Python runs a module of this name at its start.
-const STARTUP: (&str, &str) =
-    ("sitecustomize.py", include_str!("../../python/src/rumormill/_hook_optimizers.py"));
+/// The files that Python reads at its start, without the package, and their names there.
+const STARTUP: [(&str, &str); 2] =
+    [("_hook_optimizers.py", "sitecustomize.py"), ("_mirror.py", "_rumormill_mirror.py")];
 
 const FILES: &[(&str, &str)] = &files![
     "__init__.py",
@@ -19,6 +19,7 @@ const FILES: &[(&str, &str)] = &files![
     "_copies.py",
     "_device.py",
     "_discover.py",
+    "_fixed.py",
     "_fragments.py",
     "_group.py",
     "_hook_optimizers.py",
@@ -27,6 +28,7 @@ const FILES: &[(&str, &str)] = &files![
     "_link.py",
     "_looks.py",
     "_member.py",
+    "_mirror.py",
     "_model.py",
     "_numpy.py",
     "_observe.py",
@@ -35,18 +37,25 @@ const FILES: &[(&str, &str)] = &files![
     "_server.py",
     "_steps.py",
     "_system.py",
+    "_tensors.py",
     "_together.py",
     "_torch.py",
+    "_training.py",
+    "_trainings.py",
+    "_trial.py",
     "_watch.py",
-    "_weights.py"
+    "_weights.py",
+    "_writes.py"
 ];
 
 /// Writes a new folder for `PYTHONPATH`.
 pub(super) fn write(folder: &Path) -> io::Result<()> {
     let package = folder.join("rumormill");
     std::fs::create_dir_all(&package)?;
-    std::fs::write(folder.join(STARTUP.0), STARTUP.1)?;
-    FILES.iter().try_for_each(|(name, text)| std::fs::write(package.join(name), text))
+    FILES.iter().try_for_each(|(name, text)| std::fs::write(package.join(name), text))?;
+    STARTUP
+        .iter()
+        .try_for_each(|(own, name)| std::fs::copy(package.join(own), folder.join(name)).map(drop))
 }
 
 #[cfg(test)]

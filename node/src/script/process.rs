@@ -62,7 +62,7 @@ pub(crate) struct Process {
 }
 
 /// Whether `uv run` finds an environment from this folder.
-fn has_environment(folder: &Path) -> bool {
+pub(crate) fn has_environment(folder: &Path) -> bool {
     let is_made =
         |above: &Path| ["pyproject.toml", ".venv"].iter().all(|name| above.join(name).exists());
     std::env::var_os("UV_PROJECT_ENVIRONMENT").is_some() || folder.ancestors().any(is_made)
@@ -119,6 +119,7 @@ pub(crate) fn start(
         let log = folder.join(format!("{number}.log"));
         let output = File::create(&log).with_context(|| log.display().to_string())?;
         command.current_dir(&mirror).env("PWD", mirror).stdin(Stdio::null());
+        command.env(mirror::VARIABLE, folder.join(number.to_string()));
         // The mirror links to the project's environment. `uv run` would install the mirror there. If there is none, it makes its own.
         if has_environment(&here) {
             command.env("UV_NO_SYNC", "1");

@@ -16,20 +16,44 @@ use tokio::sync::mpsc;
 use super::message::{Description, Farewell, LINE_LEN_MAX, Opening, Said};
 use crate::system::shared::Shared;
 
-/// Bytes that a node needs per parameter: the agreed model, the residual and the file take four each, and records the others.
-const BYTES_PER_PARAMETER: usize = 14;
+/// Bytes that a node needs per parameter: the agreed model, the residual and each half of the file take four, and records the others.
+const BYTES_PER_PARAMETER: usize = 18;
 
 /// Bytes of shared memory that are left to the workers of data loaders.
 const SHARED_MEMORY_SPARED: u64 = 1 << 30;
 
-/// A script that has described its model, and written its first weights.
+/// The lines from a script and to it. They outlast a training.
+pub struct Connection {
+    from: BufReader<Box<dyn Read + Send>>,
+    to: Box<dyn Write + Send>,
+    /// The number of its trainings so far.
+    trainings: u32,
+}
+
+impl Connection {
+    /// A script that counts as having had this number of `trainings`.
+    pub fn new(
+        from: impl Read + Send + 'static,
+        to: impl Write + Send + 'static,
+        trainings: u32,
+    ) -> Connection {
+        Connection { from: BufReader::new(Box::new(from)), to: Box::new(to), trainings }
+    }
+}
+
+/// One training of a script. It has described its model, and written its first weights.
 pub struct Session {
+    /// The number of the script's earlier trainings.
+    pub training: u32,
     /// Its model.
     pub description: Description,
     /// The file of the tensors that only exports need, if the script has written it.
     pub fixed: Option<PathBuf>,
     file: Shared,
-    orders: Mutex<Box<dyn Write + Send>>,
+    /// `None` after its last line.
+    orders: Arc<Mutex<Option<Box<dyn Write + Send>>>>,
+    /// The connection, from then on.
+    rest: Arc<Mutex<Option<Connection>>>,
     said: Mutex<Option<mpsc::Receiver<Said>>>,
     failure: Arc<OnceLock<String>>,
     /// Whether it needs the node no more: it has the last model, or has left.
@@ -60,14 +84,12 @@ impl Session {
     /// # Errors
     /// It does not follow the protocol, or its model is too large.
     pub fn open(
-        from: impl Read + Send + 'static,
-        mut to: impl Write + Send + 'static,
+        Connection { from: mut lines, mut to, trainings }: Connection,
         fixed: Option<&Path>,
         nodes: usize,
         free: Option<usize>,
         needs_old_tensors: impl Fn(&Description) -> bool,
     ) -> Result<Option<Session>> {
-        let mut lines = BufReader::new(from);
         let mut hear =
             || next_line(&mut lines).transpose().map_err(|wrong| anyhow!("your script {wrong}"));
         let mut first = hear()?;
@@ -81,13 +103,12 @@ impl Session {
             None => return Ok(None),
         };
         let (dim, gib) = (description.dim(), |bytes: usize| bytes as f64 / f64::from(1 << 30));
-        if let Some(free) =
-            free.map(|free| free / nodes).filter(|free| *free < BYTES_PER_PARAMETER * dim)
-        {
+        let needed = (BYTES_PER_PARAMETER * dim).saturating_add(description.memory as usize);
+        if let Some(free) = free.map(|free| free / nodes).filter(|free| *free < needed) {
             bail!(
-                "a node needs about {:.1} GiB of memory for the {dim} parameters of your script, but has {:.1} GiB; train fewer \
+                "a member needs about {:.1} GiB more memory for the {dim} parameters of your script, but has {:.1} GiB; train fewer \
                  parameters, or start fewer nodes",
-                gib(BYTES_PER_PARAMETER * dim),
+                gib(needed),
                 gib(free)
             );
         }
@@ -104,11 +125,14 @@ impl Session {
         ensure!(answer == Said::Opened, "your script must answer `open` with `opened`");
         file.remove_name();
         let (heard, said) = mpsc::channel(1);
+        let training = trainings.saturating_add(description.skipped.unwrap_or(0));
         let session = Session {
+            training,
             description,
             fixed: fixed.filter(|path| path.exists()).map(Path::to_owned),
             file,
-            orders: Mutex::new(Box::new(to)),
+            orders: Arc::new(Mutex::new(Some(to))),
+            rest: Arc::default(),
             said: Mutex::new(Some(said)),
             failure: Arc::default(),
             has_last_model: Arc::default(),
@@ -118,10 +142,16 @@ impl Session {
         let (failure, has_last_model) =
             (Arc::clone(&session.failure), Arc::clone(&session.has_last_model));
         let farewell = Arc::clone(&session.farewell);
+        let (orders, rest) = (Arc::clone(&session.orders), Arc::clone(&session.rest));
         std::thread::spawn(move || {
             while let Some(said) = next_line(&mut lines) {
                 match said {
-                    Ok(Said::Farewell(own)) => _ = farewell.set(Some(own)),
+                    Ok(Said::Farewell(own)) => {
+                        let (to, trainings) = (orders.lock().take(), training.saturating_add(1));
+                        *rest.lock() = to.map(|to| Connection { from: lines, to, trainings });
+                        let _ = farewell.set(Some(own));
+                        break;
+                    }
                     // After the node's end, nobody listens.
                     Ok(said) => _ = heard.blocking_send(said),
                     Err(wrong) => {
@@ -149,7 +179,35 @@ impl Session {
         if let Some(keys) = line.as_object_mut() {
             keys.retain(|key, _| self.description.knows(key));
         }
-        let _ = send(&mut **self.orders.lock(), line);
+        let _ = self.orders.lock().as_mut().map(|to| send(to, line));
+    }
+
+    /// Tells the script and its user that this training has no run, for this reason.
+    ///
+    /// # Errors
+    /// That reason, if the script cannot train alone.
+    pub(crate) fn leave_alone(&self, reason: &anyhow::Error) -> Result<()> {
+        ensure!(self.description.skipped.is_some(), "your script cannot take part: {reason:#}");
+        say!("warning: training {} of your script trains alone: {reason:#}", self.training + 1);
+        self.dismiss();
+        Ok(())
+    }
+
+    /// Lets the script train alone.
+    pub(crate) fn dismiss(&self) {
+        self.has_last_model.store(true, Ordering::Relaxed);
+        let _ = self.orders.lock().as_mut().map(|to| send(to, Opening::Alone));
+    }
+
+    /// Waits for the end of this training. Returns the connection, if another one may follow.
+    pub(crate) fn connection(&self) -> Option<Connection> {
+        self.farewell();
+        self.rest.lock().take()
+    }
+
+    /// Whether the script has said that another training follows.
+    pub(crate) fn has_next(&self) -> bool {
+        self.farewell.get().is_some_and(|own| own.as_ref().is_some_and(|own| own.next))
     }
 
     /// The values with which the script has started. The first round overwrites them.
@@ -170,7 +228,7 @@ impl Session {
     /// Waits for the end of the script's lines, and returns its last one. The node must have ended.
     pub fn farewell(&self) -> Option<Farewell> {
         self.take_lines();
-        *self.farewell.wait()
+        self.farewell.wait().clone()
     }
 
     /// Whether it has ended without a last line, and is started again.

@@ -138,6 +138,15 @@ pub struct Steps {
     /// Its new losses on held-out rows, written like `losses`.
     #[serde(default)]
     pub held_out: Vec<Option<f64>>,
+    /// Its first losses after a rollback, written like `losses`.
+    #[serde(default)]
+    pub restored: Vec<Option<f64>>,
+    /// The losses of steps that have begun at the agreed model, written like `losses`.
+    #[serde(default)]
+    pub agreed: Vec<Option<f64>>,
+    /// A hash of the seeds with which it has begun.
+    #[serde(default)]
+    pub seeds: u16,
     /// A hash of a minibatch.
     #[serde(default)]
     pub minibatch: u32,

@@ -3,6 +3,7 @@
 //! It never waits for the script. It hands out the weights, and goes on when the script has answered. So an evaluation of any length
 //! holds up neither updates nor checkpoints. The daemon connects it to a process, and the simulator to a model of one.
 
+mod conflict;
 mod life;
 mod message;
 mod recovery;
@@ -19,6 +20,7 @@ use crate::sparse::member::{Member, OpenRound};
 use crate::sparse::own_loop::{self, BEHIND, Orders, OwnLoop, Unfit, WeightFile};
 use crate::sparse::progress::{Pause, Progress};
 use crate::sparse::settings::ENDLESS_STEPS;
+use conflict::Conflict;
 use life::{Act, Cue, Life, Round};
 use recovery::Recovery;
 
@@ -47,6 +49,10 @@ pub enum News<E> {
     SendsRest(u64),
     /// The script does not know its length.
     LacksLength,
+    /// Its loss is as high with the model to which the run has returned, so it has not diverged.
+    NoDivergence,
+    /// The agreed model keeps its loss far above that of its own steps.
+    Conflict,
     /// This number of its rounds could not be sent, the last one for this reason.
     Unfit(Unfit, u64),
     /// It has said something that was not due. It cannot go on.
@@ -131,6 +137,7 @@ pub struct ScriptLearner<L> {
     /// Whether the user is still to be told if the script's length is not known.
     needs_length: bool,
     recovery: Recovery,
+    conflict: Conflict,
 }
 
 impl<L: ScriptLink> Replica for ScriptLearner<L> {
@@ -189,6 +196,7 @@ impl<L: ScriptLink> ScriptLearner<L> {
             has_progress: manifest.has_progress(),
             needs_length: manifest.has_progress() && sparse.steps == ENDLESS_STEPS,
             recovery: Recovery::new(manifest),
+            conflict: Conflict::default(),
         }
     }
 
@@ -405,12 +413,19 @@ impl<L: ScriptLink> ScriptLearner<L> {
         if self.holds_own {
             self.link.tell(News::SendsRest(self.backlog));
         }
+        if self.recovery.is_needless(&taken) {
+            self.link.tell(News::NoDivergence);
+        }
+        if self.conflict.is_news(&taken) {
+            self.link.tell(News::Conflict);
+        }
         let own_loop = Some(LoopReport {
             seconds: taken.seconds.unwrap_or(f64::INFINITY),
             node_s: 0.0,
             copying_s: taken.copying,
             orthogonalized: taken.orthogonalized,
             minibatch: taken.minibatch,
+            seeds: taken.seeds,
             progress,
             verdict: self.recovery.verdict(&taken),
             gain: self.recovery.gain(),

@@ -11,7 +11,7 @@ pub(super) struct Recovery {
     watch: Option<LossWatch>,
     /// The training loop that it watches. Another one may have another loss.
     phase: u8,
-    /// The run's first learning rate, and the last one. A script takes their ratio.
+    /// The learning rate that stands for the script's own, and the run's last one. A script takes their ratio.
     first_rate: f64,
     rate: f64,
     /// The run's step when the script began.
@@ -38,7 +38,18 @@ impl Recovery {
             watch.roll_back();
             self.is_spoilt = true;
         }
+        self.first_rate = self.first_rate.max(self.rate);
         (self.rate / self.first_rate, std::mem::take(&mut self.is_spoilt))
+    }
+
+    /// Whether these steps show that the last rollback was needless. Then the script goes on at its own learning rate.
+    pub(super) fn is_needless(&mut self, taken: &Steps) -> bool {
+        let losses = taken.restored.iter().map(|loss| loss.unwrap_or(f64::NAN));
+        let is_needless = self.watch.as_mut().is_some_and(|watch| watch.note_restored(losses));
+        if is_needless {
+            self.first_rate = self.rate;
+        }
+        is_needless
     }
 
     /// See [`LossWatch::gain`]. A late script begins at a low loss, so its gain is not known.

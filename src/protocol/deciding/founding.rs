@@ -20,7 +20,10 @@ impl Deciding {
             return;
         }
         let Some(key) = &run.config.run_key else { return };
-        if let Some(founders) = gathering.found(&run.me, now) {
+        let awaited = run.config.awaited.map_or(0, |(members, until)| {
+            if now < until { members } else { members.min(gathering.present(now).len()) }
+        });
+        if let Some(founders) = gathering.found(&run.me, awaited, now) {
             let founding = Founding::sign(&run.rules.id, key, founders);
             self.adopt_founders(run, founding, out);
         }

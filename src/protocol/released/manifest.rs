@@ -174,6 +174,11 @@ impl Manifest {
             "sparse.orthogonalize",
             "needs protocol 22: leave it out"
         );
+        require!(
+            version > REFERENCES_VERSION || is_default(&(self.earlier_trainings, &*self.sketches)),
+            "version",
+            "must be above {REFERENCES_VERSION} for earlier_trainings and sketches"
+        );
         let has_guests = matches!(self.founders, Founders::Minimum(2..));
         require!(
             version > HARDENED_VERSION

@@ -165,6 +165,12 @@ pub struct Manifest {
     /// The [`Manifest::ticket_id`] of an earlier run with the same key, hexadecimal. Its tickets count for this one.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub tickets_of: Option<String>,
+    /// The number of trainings that the members' scripts have had before the one that this run shares.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub earlier_trainings: u32,
+    /// A few numbers for each tensor that scripts do not train, hexadecimal. Members compare theirs with these.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub sketches: String,
     /// Whether faults may be injected at run time.
     pub lab: bool,
     /// The run whose model this run continues from, if there is one.
@@ -252,6 +258,8 @@ impl Manifest {
             early_s: 0,
             code: None,
             tickets_of: None,
+            earlier_trainings: 0,
+            sketches: String::new(),
             lab: false,
             continues: None,
             method: MethodKind::Subspace,

@@ -26,7 +26,7 @@ from ._model import Function
 from ._server import Server
 
 if TYPE_CHECKING:
-    from ._member import Member
+    from ._trainings import Run
 
 __all__ = ["Error", "join", "local", "member", "serve", "share", "together"]
 
@@ -38,7 +38,7 @@ def together(
     ticket: str | None = None,
     on_ticket: Callable[[str], None] | None = None,
     **flags: Any,
-) -> "AbstractContextManager[Member]":
+) -> "AbstractContextManager[Run]":
     """Makes the training loop within its `with` block a member of a run. Afterwards, `model` has the agreed weights.
 
     With a ticket, it joins that run. Without one, it starts a run, and prints the ticket or passes it to `on_ticket`.
@@ -51,10 +51,10 @@ def together(
     return together(model, optimizer, ticket, on_ticket, flags)
 
 
-def member() -> "Member | None":
+def member() -> "Run | None":
     """The member of a script that the command `rumormill` has started, from its first step on. Otherwise None."""
     launched = sys.modules.get(f"{__name__}._launched")
-    return launched.member if launched else None
+    return launched.trainings.run if launched and launched.trainings else None
 
 
 def local(

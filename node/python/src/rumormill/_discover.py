@@ -2,15 +2,17 @@
 
 import gc
 from collections import Counter
+from collections.abc import Collection
 
 import torch
 
 from ._observe import variables_of_callers
-from ._weights import Weights, optimized, unwrapped
+from ._torch import unwrapped
+from ._weights import Weights, optimized
 
 
-def discover(first: torch.optim.Optimizer) -> Weights:
-    """The weights of all optimizers that exist at the first step."""
+def discover(first: torch.optim.Optimizer, retired: Collection[object]) -> Weights:
+    """The weights of all optimizers that exist at the first step, but the `retired` ones of earlier trainings."""
     gc.collect()
     # `isinstance` would wake lazy objects of other packages.
     things = gc.get_objects()
@@ -18,6 +20,7 @@ def discover(first: torch.optim.Optimizer) -> Weights:
         thing for thing in things if issubclass(type(thing), torch.nn.Module) and is_built(thing)
     ]
     others = [thing for thing in things if issubclass(type(thing), torch.optim.Optimizer) and thing is not first]
+    others = [other for other in others if not any(other is old for old in retired)]
     # The order of all this must be the same at every member.
     optimizers = [first, *sorted(others, key=lambda other: [tuple(value.shape) for value in optimized(other)])]
     places = {id(value): place for place, value in enumerate(v for each in optimizers for v in optimized(each))}

@@ -1,6 +1,6 @@
 """Moves a range of a model's numbers between the script's tensors and the file that it shares with its node.
 
-With CUDA, the copies are asynchronous and pass through pinned memory. So a GPU goes on with its next step meanwhile.
+With CUDA, the copies are asynchronous and pass through pinned memory. So the script does not wait for its GPU.
 """
 
 from bisect import bisect_right
@@ -9,7 +9,8 @@ from typing import NamedTuple
 
 import torch
 
-from ._weights import Weights, assign, is_sharded, whole
+from ._tensors import assign, download, is_sharded, whole
+from ._weights import Weights
 
 # These types round the weights that the node computes.
 ROUNDING = (torch.float16, torch.bfloat16)
@@ -51,6 +52,8 @@ class Fragments:
         self.trained = len(weights.trained)
         # What rounding has taken from each tensor. It is no step, so the node gets it back.
         self.rounded: dict[int, torch.Tensor] = {}
+        # The parts of that which a device still copies: each with its place, its numbers and the end of its copy.
+        self.owed: list[tuple[torch.Tensor, torch.Tensor, torch.cuda.Event]] = []
 
     def parts(self, span: Sequence[int]) -> Iterator[Part]:
         first, end = span
@@ -64,22 +67,47 @@ class Fragments:
     def merge(self, part: Part, file: torch.Tensor, adds: bool) -> None:
         """Adds the file's numbers to a part, or replaces it."""
         numbers, tensor = part.shaped(file[part.in_file]), part.tensor
+        is_rounded = part.place < self.trained and tensor.dtype in ROUNDING
+        if not adds:
+            part.set(numbers.to(tensor.dtype) if is_rounded else numbers)
+            if is_rounded:
+                self.rounding(part).copy_(numbers - numbers.to(tensor.dtype))
+            return
+        change = upload(numbers, tensor)
         if part.place >= self.trained:
-            part.set(shifted_buffer(part.values(), upload(numbers, tensor)) if adds else numbers)
-        elif tensor.dtype in ROUNDING:
-            if part.place not in self.rounded:
-                self.rounded[part.place] = torch.zeros(tensor.numel(), dtype=torch.bfloat16, device="cpu")
-            rounded = part.shaped(self.rounded[part.place][part.within])
-            exact = numbers + rounded + part.values().cpu() if adds else numbers
-            rounded.copy_(exact - exact.to(tensor.dtype))
-            part.set(exact.to(tensor.dtype))
-        elif adds and part.is_view():
-            part.values().add_(upload(numbers, tensor))
+            return part.set(shifted_buffer(part.values(), change))
+        if is_rounded:
+            self.add_rounded(part, change)
+        elif part.is_view():
+            part.values().add_(change)
         else:
-            part.set(part.values() + upload(numbers, tensor) if adds else numbers)
+            part.set(part.values() + change)
+
+    def rounding(self, part: Part) -> torch.Tensor:
+        if part.place not in self.rounded:
+            self.rounded[part.place] = torch.zeros(part.tensor.numel(), dtype=torch.bfloat16, device="cpu")
+        return part.shaped(self.rounded[part.place][part.within])
+
+    def add_rounded(self, part: Part, change: torch.Tensor) -> None:
+        rounded, dtype = self.rounding(part), part.tensor.dtype
+        exact = change + upload(rounded, part.tensor) + part.values()
+        part.set(near := exact.to(dtype))
+        lost = exact.sub_(near).to(rounded.dtype)
+        if is_asynchronous(part.tensor):
+            self.owed.append((rounded, lost.to("cpu", non_blocking=True, copy=True), mark(part.tensor.device)))
+        else:
+            rounded.copy_(lost)
+
+    def settle(self) -> None:
+        """Finishes the copies of the last merge. It must be called before the next one."""
+        owed, self.owed = self.owed, []
+        for rounded, lost, event in owed:
+            event.synchronize()
+            rounded.copy_(lost)
 
     def note_rounding(self, file: torch.Tensor) -> None:
         """Notes that the file's numbers have replaced all weights."""
+        self.settle()
         for place, tensor in zip(self.rounded, self.weights.shared(list(self.rounded)), strict=True):
             exact = file[self.starts[place] : self.starts[place + 1]]
             self.rounded[place].copy_(exact - exact.to(tensor.dtype))
@@ -97,13 +125,14 @@ class Fragments:
         def finish() -> None:
             for event in events:
                 event.synchronize()
+            self.settle()
             for part, values in pending:
                 self.write(part, values, file)
 
         return finish if pending else None
 
     def write(self, part: Part, values: torch.Tensor, file: torch.Tensor) -> None:
-        numbers = part.shaped(file[part.in_file]).copy_(values)
+        numbers = download(part.shaped(file[part.in_file]), values)
         if part.place in self.rounded:
             numbers.add_(part.shaped(self.rounded[part.place][part.within]))
 

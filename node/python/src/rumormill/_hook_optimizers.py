@@ -15,7 +15,7 @@ from collections.abc import Callable, Iterator, Sequence
 from contextlib import suppress
 from importlib.machinery import ModuleSpec, PathFinder
 from importlib.util import module_from_spec
-from types import ModuleType
+from types import FunctionType, MethodType, ModuleType
 from typing import Any
 
 # A sampler's rows are shuffled anew in runs of this length.
@@ -27,21 +27,41 @@ SAMPLERS = ("RandomSampler", "SubsetRandomSampler", "WeightedRandomSampler", "Di
 class StepHooks:
     """Calls two functions around each step of an optimizer, also one that a `GradScaler` skips."""
 
-    def __init__(self, before: Callable[[Any], None], after: Callable[[Any], None]) -> None:
+    def __init__(self, before: Callable[[Any], None], after: Callable[[Any, Any], None]) -> None:
         self.before, self.after, self.calls = before, after, 0
         self.call: Callable[[Any, bool], None] = self.count_and_call
+        # What the closure of the present step has returned first.
+        self.loss: Any = None
 
-    def before_step(self, optimizer: Any, *_: object) -> None:
+    def before_step(self, optimizer: Any, args: Any = (), keys: Any = None) -> Any:
+        """Returns the step's arguments, with a closure that tells its loss."""
         if not self.calls:
             self.call = uncompiled(self.call)
         self.call(optimizer, True)
+        if keys and callable(keys.get("closure")):
+            return args, {**keys, "closure": self.telling(keys["closure"])}
+        if len(args) == 2 and type(args[1]) in (FunctionType, MethodType, functools.partial):
+            return (args[0], self.telling(args[1])), keys
+        return None
+
+    def telling(self, closure: Callable[..., Any]) -> Callable[..., Any]:
+        def told(*args: Any, **keys: Any) -> Any:
+            loss = closure(*args, **keys)
+            self.loss = loss if self.loss is None else self.loss
+            return loss
+
+        return told
 
     def after_step(self, optimizer: Any, *_: object) -> None:
         self.call(optimizer, False)
 
     def count_and_call(self, optimizer: Any, is_before: bool) -> None:
         self.calls += 1
-        (self.before if is_before else self.after)(optimizer)
+        loss, self.loss = self.loss, None
+        if is_before:
+            self.before(optimizer)
+        else:
+            self.after(optimizer, loss)
 
     def hook_optimizers(self, module: Any) -> None:
         module.register_optimizer_step_pre_hook(self.before_step)
@@ -122,28 +142,51 @@ def refuse(reason: str) -> None:
 
 def watch_backward(autograd: Any, hooks: StepHooks) -> None:
     """Refuses a script whose weights change from one backward pass to the next, without a step that the hooks see."""
-    backward, watched, seen = autograd.backward, list[Any](), list[Any]()
+    watched, seen = list[Any](), list[Any]()
 
-    @functools.wraps(backward)
-    def watching(tensors: Any, *args: Any, **keys: Any) -> Any:
-        if hooks.calls:
-            autograd.backward = backward if autograd.backward is watching else autograd.backward
-            watched.clear()
-        elif not is_compiling():
-            from rumormill._torch import parameters_of
+    def check(losses: Any) -> None:
+        from rumormill._torch import parameters_of
 
-            watched[:] = watched or itertools.islice(parameters_of(tensors) if hasattr(tensors, "grad_fn") else (), 1)
-            with suppress(RuntimeError):
-                sums = [float(value.detach().float().abs().sum()) for value in watched]
-                seen.extend(sums if sums != seen[-1:] else [])
-            if len(seen) > 4:
-                refuse(
-                    "your script changes its weights without `step` of a torch.optim.Optimizer, as Keras's optimizers "
-                    "do, so it would train alone; let an optimizer of PyTorch take its steps"
-                )
-        return backward(tensors, *args, **keys)
+        loss = losses[0] if isinstance(losses, (list, tuple)) and losses else losses  # noqa: UP038
+        watched[:] = watched or itertools.islice(parameters_of(loss) if hasattr(loss, "grad_fn") else (), 1)
+        with suppress(RuntimeError):
+            sums = [float(value.detach().float().abs().sum()) for value in watched]
+            seen.extend(sums if sums != seen[-1:] else [])
+        if len(seen) > 4:
+            refuse(
+                "your script changes its weights without `step` of a torch.optim.Optimizer, as Keras's optimizers "
+                "do, so it would train alone; let an optimizer of PyTorch take its steps"
+            )
 
-    autograd.backward = watching
+    def watch(name: str) -> None:
+        plain = getattr(autograd, name)
+
+        @functools.wraps(plain)
+        def watching(*args: Any, **keys: Any) -> Any:
+            if hooks.calls:
+                setattr(autograd, name, plain if getattr(autograd, name) is watching else getattr(autograd, name))
+                watched.clear()
+            elif not is_compiling():
+                check(args[0] if args else keys.get("tensors", keys.get("outputs")))
+            return plain(*args, **keys)
+
+        setattr(autograd, name, watching)
+
+    watch("backward")
+    watch("grad")
+
+
+def hook_saving(serialization: Any) -> None:
+    """`torch.save` opens its file in C++, where Python's audit does not see it."""
+    save, mirror = serialization.save, sys.modules.get("_rumormill_mirror")
+
+    @functools.wraps(save)
+    def saving(obj: Any, f: Any, *args: Any, **keys: Any) -> Any:
+        if mirror:
+            mirror.make_own(f)
+        return save(obj, f, *args, **keys)
+
+    serialization.save = saving if mirror else save
 
 
 def before_step(optimizer: Any) -> None:
@@ -154,7 +197,7 @@ def before_step(optimizer: Any) -> None:
     _launched.before_step(optimizer)
 
 
-launched = StepHooks(before_step, lambda optimizer: None)
+launched = StepHooks(before_step, lambda optimizer, loss: None)
 
 
 def hook_optimizers(module: ModuleType) -> None:
@@ -177,6 +220,7 @@ HOOKED: dict[str, Callable[[ModuleType], None]] = {
     "torch.autograd": lambda module: watch_backward(module, launched),
     "torch.utils.data.sampler": lambda module: hook_samplers(module, salt),
     "torch.utils.data.distributed": lambda module: hook_samplers(module, salt),
+    "torch.serialization": hook_saving,
     "fastai.optimizer": launched.hook_fastai,
 }
 
@@ -208,6 +252,8 @@ def run_hidden_file() -> None:
 
 if __name__ == "sitecustomize":
     sys.meta_path.insert(0, Finder())
+    if "RUMORMILL_MIRROR" in os.environ:
+        sys.addaudithook(__import__("_rumormill_mirror").audit)
     # The node warns if this file is missing.
     with suppress(KeyError, OSError):
         open(os.path.splitext(os.environ["RUMORMILL_SOCKET"])[0] + ".hooked", "w").close()

@@ -87,14 +87,10 @@ class Length:
         if not self.loop or self.loop.is_learning or is_near or is_due or is_new_optimizer:
             self.observe(has_ended)
 
-    def begin_again(self) -> None:
-        """The steps so far were no training."""
-        self.done, self.left, self.loop = 0, None, None
-
     def observe(self, has_ended: bool = False) -> None:
         """Looks at the script's loops. It must be called from within a step."""
         frames = frames_of_script()
-        name = self.name_of_loop(frames)
+        name = name_of_loop(frames, self.outside)
         if self.loop and name != self.loop.name and not has_ended:
             self.phase, self.done = self.phase + 1, 1
         if not self.loop or has_ended or name != self.loop.name:
@@ -102,14 +98,19 @@ class Length:
         self.observed, left = self.done, left_of_trainer(frames)
         self.left = self.loop.left(frames, self.outside, self.done) if left is None else left
 
-    def name_of_loop(self, frames: list[FrameType]) -> tuple[object, ...]:
-        """The outermost loop, and the lines that have led to it."""
-        name: list[object] = []
-        for frame in frames:
-            if loops := [loop for loop in loops_of(frame) if loop not in self.outside]:
-                return (*name, loops[0])
-            name.append((frame.f_code, frame.f_lineno))
-        return ()
+
+def name_of_loop(frames: list[FrameType], outside: set[ast.For | ast.While]) -> tuple[object, ...]:
+    """The outermost loop, and the lines that have led to it."""
+    name: list[object] = []
+    for frame in frames:
+        if loops := [loop for loop in loops_of(frame) if loop not in outside]:
+            return (*name, loops[0])
+        name.append((frame.f_code, frame.f_lineno))
+    return ()
+
+
+def outermost_loop() -> object:
+    return name_of_loop(frames_of_script(), set())
 
 
 class Loop:

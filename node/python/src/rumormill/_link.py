@@ -4,12 +4,14 @@ import json
 import os
 import socket
 import threading
+import time
 from collections.abc import Callable
 from contextlib import suppress
 from typing import Any
 
 import torch
 
+from . import _fixed
 from ._command import Error
 from ._group import Group
 from ._system import map_weights, watch
@@ -17,15 +19,22 @@ from ._watch import warn
 from ._weights import Weights
 
 
+class Alone(Exception):
+    """The node has no run for this training, and has said why."""
+
+
 class Link:
     """If the node ends, `explain` says why."""
 
-    def __init__(self, connection: socket.socket, explain: Callable[[], str | None]) -> None:
+    def __init__(self, connection: socket.socket, explain: Callable[[], str | None] = lambda: None) -> None:
         connection.settimeout(None)
         self.connection, self.explain = connection, explain
         self.lines = bytearray()
         self.has_news = watch(connection)
         self.speaker: threading.Thread | None = None
+        # What has gone wrong in that thread.
+        self.failure: BaseException | None = None
+        self.waited_s = 0.0
 
     def say(self, what: str, **keys: Any) -> None:
         self.settle()
@@ -34,8 +43,17 @@ class Link:
     def say_later(self, what: str, keys: Callable[[], dict[str, Any]]) -> None:
         """Says a line from another thread, as soon as its keys are known."""
         self.settle()
-        self.speaker = threading.Thread(target=lambda: self.send(what, keys()))
+        self.speaker = threading.Thread(target=self.speak, args=(what, keys))
         self.speaker.start()
+
+    def speak(self, what: str, keys: Callable[[], dict[str, Any]]) -> None:
+        try:
+            self.send(what, keys())
+        except BaseException as error:
+            # The node waits for this line, and the script for the node. So both must find the connection closed.
+            self.failure = error
+            with suppress(OSError):
+                self.connection.shutdown(socket.SHUT_RDWR)
 
     def settle(self) -> None:
         if self.speaker:
@@ -53,9 +71,12 @@ class Link:
     def order(self) -> dict[str, Any]:
         """Waits for the node's next line."""
         while (end := self.lines.find(b"\n")) < 0:
-            more = b""
+            more, began = b"", time.perf_counter()
             with suppress(ConnectionError):
                 more = self.connection.recv(1 << 16)
+            self.waited_s += time.perf_counter() - began
+            if self.failure:
+                raise Error(f"rumormill cannot read your script's weights or loss: {self.failure}") from self.failure
             if not more:
                 raise Error(self.explain() or "the node of this script has ended; its last lines are above")
             self.lines += more
@@ -74,30 +95,35 @@ class Link:
 class Channel:
     """The node, as all ranks of a group see it. They hear an order after the same step, and each has a file."""
 
-    def __init__(self, connection: socket.socket | None, explain: Callable[[], str | None], group: Group) -> None:
-        self.link, self.group = Link(connection, explain) if connection else None, group
+    def __init__(self, link: Link | None, group: Group) -> None:
+        self.link, self.group = link, group
         self.numbers = torch.empty(0, device="cpu")
         # The orders that have come while the first rank waited for the agreed model.
         self.heard: list[dict[str, Any]] = []
 
-    def open(self, weights: Weights) -> Weights:
-        """Describes the model, and writes its first weights. Returns them in the order that the run has."""
+    def open(self, weights: Weights, skipped: int) -> None:
+        """Describes the model, and writes its first weights. So many earlier trainings were `skipped`."""
         is_needed = self.link is not None or weights.is_sharded
         description = weights.describe() if is_needed else {}
-        self.say("model", protocol=3, may_end_alone=True, may_orthogonalize=True, **description)
-        order = self.hear(waits=True)
-        assert order
+        self.set_timeout(None)
+        self.say("model", protocol=3, may_end_alone=True, may_orthogonalize=True, skipped=skipped, **description)
+        # Orders of the last run may still be on their way.
+        while (order := self.hear(waits=True) or {})["do"] not in ("describe", "open"):
+            pass
         if order["do"] == "describe":
-            return self.open(weights.of_protocol_20())
+            weights.classify(is_of_protocol_20=True)
+            return self.open(weights, skipped)
         if self.link:
             self.numbers = torch.frombuffer(map_weights(order["file"], order.get("memory")), dtype=torch.float32)
         else:
             self.numbers = torch.empty(2 * sum(weights.sizes), dtype=torch.float32, device="cpu")
         if is_needed:
             weights.write(self.model())
-            warn(order["fixed"] and weights.write_fixed(order["fixed"] if self.link else os.devnull))
+            warn(
+                order["fixed"]
+                and _fixed.export(weights.fixed, weights.tied, order["fixed"] if self.link else os.devnull)
+            )
         self.say("opened")
-        return weights
 
     def model(self, offset: int = 0) -> torch.Tensor:
         """The numbers of one model. The file has room for two."""
@@ -135,6 +161,5 @@ class Channel:
             self.link.connection.settimeout(seconds)
 
     def close(self) -> None:
-        if self.link:
-            self.link.close()
+        """The link stays open for the next training."""
         self.numbers = torch.empty(0, device="cpu")

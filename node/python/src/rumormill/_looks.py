@@ -2,7 +2,7 @@
 
 A script *looks* at its model when it calls `eval()` or `state_dict()`, or copies or pickles a module. The model then
 has the agreed weights until the next step, which begins by putting the member's own back. That step's gradient is the
-one at the agreed weights, which are close.
+one at the agreed weights, which are close. A script that has written into its weights since its last step sees these.
 
 Hooks of a module would be saved with it. So the methods of `torch.nn.Module` are wrapped instead.
 """
@@ -16,9 +16,12 @@ from typing import Any
 
 import torch
 
+from ._group import Group
 from ._observe import is_compiling, is_plumbing
+from ._tensors import assign, whole
 from ._watch import warn
-from ._weights import Weights, assign, whole
+from ._weights import Weights
+from ._writes import Writes
 
 # A line looks *often* if it has twice done so within this number of steps. Averages and target networks do.
 OFTEN_STEPS = 10
@@ -37,15 +40,18 @@ class Looks:
     `is_idle` says whether the model may be changed now.
     """
 
-    def __init__(self, weights: Weights, fetch: Callable[[], torch.Tensor | None], is_idle: Callable[[], bool]) -> None:
-        self.weights, self.fetch, self.is_idle = weights, fetch, is_idle
+    def __init__(
+        self,
+        weights: Weights,
+        fetch: Callable[[], torch.Tensor | None],
+        is_idle: Callable[[], bool],
+        writes: Writes,
+        group: Group,
+    ) -> None:
+        self.weights, self.fetch, self.is_idle, self.writes, self.group = weights, fetch, is_idle, writes, group
         # The member's own weights, and the agreed ones that stand in for them.
         self.own: list[torch.Tensor] | None = None
         self.shown: torch.Tensor | None = None
-        # Whether the script has loaded weights since its last step.
-        self.has_loaded = False
-        # The number of these loads, with those that are a part of its method. The member resets it.
-        self.loads = 0
         self.lines, self.told = Lines(), set[str]()
         self.thread, self.is_busy = threading.get_ident(), False
         wrap_modules()
@@ -59,17 +65,10 @@ class Looks:
             self.told.add(note)
             warn(note)
 
-    def notice(self, loads: bool) -> None:
-        """The script is about to look at the model, or to load weights into it."""
+    def notice(self) -> None:
+        """The script is about to look at the model."""
         is_often, gap, place = self.lines.note()
-        self.has_loaded |= loads and not is_often
-        self.loads += loads
-        if not self.is_idle():
-            return
-        if loads:
-            # A script that loads weights in each step does that as a part of its method.
-            return None if is_often else self.keep()
-        if self.own is not None:
+        if self.own is not None or not self.is_idle():
             return
         # Sharded weights need all ranks to decide alike, so their clocks must not count.
         if is_often and (gap < APART_STEPS or self.weights.is_sharded or not self.lines.has_time()):
@@ -77,47 +76,40 @@ class Looks:
                 f"{place} looks at the model in nearly every step, so it sees this member's own weights"
             )
         began = time.monotonic()
-        self.show(self.fetch)
+        is_unchanged = not self.writes.has_any()
+        if self.group.all(is_unchanged) if self.weights.is_sharded else is_unchanged:
+            self.show(self.fetch)
         self.lines.spend(began)
-
-    def keep(self) -> None:
-        """Remembers the member's own weights."""
-        if self.own is None:
-            self.own = self.weights.copy()
 
     def show(self, fetch: Callable[[], torch.Tensor | None]) -> None:
         """Puts the agreed weights into the model."""
         if (numbers := fetch()) is not None:
-            self.keep()
-            self.shown = numbers
+            self.own, self.shown = self.weights.copy(), numbers
             self.weights.read(numbers)
+            self.writes.note_own()
 
     def forget(self) -> None:
         """The model's present weights are the member's own."""
-        self.own, self.shown, self.has_loaded = None, None, False
+        self.own, self.shown = None, None
 
-    def hide(self) -> bool:
-        """Puts the member's own weights back. Returns whether that undoes a load.
-
-        What the script has changed in other ways meanwhile stays.
-        """
-        undoes = False
-        if self.own is not None:
-            values = self.weights.shared()
-            shown = [None] * len(values) if self.shown is None else [part for _, part in self.weights.parts(self.shown)]
-            for place, own in enumerate(self.own, len(values) - len(self.own)):
-                now, agreed = whole(values[place]).cpu(), shown[place]
-                agreed = own if agreed is None else agreed.to(own.dtype)
-                is_parameter = place < len(self.weights.trained)
-                if not torch.equal(now, agreed):
-                    if self.has_loaded:
-                        undoes |= is_parameter and not torch.equal(now, own)
-                    elif is_parameter or now.dtype == torch.int64:
-                        own = own + (now - agreed)
-                assign(values[place], own)
-            torch.clear_autocast_cache()
+    def hide(self) -> None:
+        """Puts the member's own weights back, except where the script has written others meanwhile."""
+        if self.own is None or self.shown is None:
+            return
+        pairs = list(self.weights.parts(self.shown))[-len(self.own) :]
+        parameters, is_load = len(self.own) - len(self.weights.buffers), self.writes.is_replacement()
+        for place, (own, (value, shown)) in enumerate(zip(self.own, pairs, strict=True)):
+            now = whole(value).cpu()
+            own, shown = own.to(now.dtype), shown.to(now.dtype)
+            if place < parameters or is_load:
+                own = own if torch.equal(now, shown) else torch.where(now == shown, own, now)
+            elif now.dtype == torch.int64:
+                # The next step's forward pass has counted its minibatch.
+                own = own + (now - shown)
+            assign(value, own)
+        torch.clear_autocast_cache()
         self.forget()
-        return undoes
+        self.writes.note_own()
 
 
 class Lines:
@@ -150,7 +142,7 @@ class Lines:
 
 @functools.cache
 def wrap_modules() -> None:
-    for name in "train", "state_dict", "__getstate__", "load_state_dict":
+    for name in "train", "state_dict", "__getstate__":
         if method := vars(torch.nn.Module).get(name):
             setattr(torch.nn.Module, name, noticing(method))
 
@@ -165,7 +157,7 @@ def noticing(method: Callable[..., Any]) -> Callable[..., Any]:
             return method(module, *args, **keys)
         looks.is_busy = True
         try:
-            looks.notice(loads=method.__name__ == "load_state_dict")
+            looks.notice()
             return method(module, *args, **keys)
         finally:
             looks.is_busy = False

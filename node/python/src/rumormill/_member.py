@@ -6,58 +6,77 @@ After the last step of its loop, it *arrives*: it waits until the node *releases
 If that would take long, or the run lacks many of its steps, it keeps its own weights instead.
 """
 
-import random
-import socket
 import sys
 import time
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager, suppress
 from functools import partial
-from typing import Any
+from typing import Any, NamedTuple
 
-import numpy as np
 import torch
 
 from ._copies import replace_copies
 from ._fragments import Fragments
 from ._group import Group
 from ._length import Length
-from ._link import Channel
+from ._link import Alone, Channel, Link
 from ._looks import Looks
 from ._orthogonal import Orthogonalizer
 from ._recovery import WINDOW, Brake, Losses
 from ._steps import RANGE_STEPS, RangeTest, StepCounter
-from ._watch import Watch, warn
+from ._watch import Seeds, Watch, warn
 from ._weights import Weights
+from ._writes import Writes
 
 # A script that comes after this number of the run's steps is told that its schedule begins anew.
 LATE_STEPS = 100
 # How long a script that has ended with its own weights waits until the run has its last steps.
 LAST_ROUND_WAIT_S = 120
 LATE_NOTE = "your script begins its own schedule, unless it resumes from a checkpoint or follows `run.step`"
+SEED_NOTE = (
+    "each member draws other random numbers since its first training. If your script splits its rows anew at random, "
+    "set a seed before that"
+)
+# From this step on, the agreed model is probed. Probes are at least this number of steps apart, and grow rarer.
+PROBED_FROM, PROBED_APART, PROBES_PER_DOUBLING = 100, 25, 10
+# The bytes that a node needs for each parameter, as in `session.rs`.
+NODE_BYTES = 18
+
+
+class Facts(NamedTuple):
+    """What `rumormill doctor` reports."""
+
+    length: int | None
+    sees_loss: bool
+    host_bytes: int
+    device_bytes: int
 
 
 class Member:
-    """A member of a run.
-
-    `number` is its number, from 0. `step` is the number of steps in the run, with those of the present round.
-    `is_finished` tells whether the run has ended. From then on, steps leave the model as it is.
-    """
+    """A member of a run. `_trainings.Run` is what the script sees of it."""
 
     def __init__(
         self,
         weights: Weights,
-        connection: socket.socket | None,
-        explain: Callable[[], str | None] = lambda: None,
+        writes: Writes,
+        link: Link | None,
+        group: Group,
         is_within_loop: bool = False,
+        skipped: int = 0,
     ) -> None:
-        """Waits for the first round. In a `torchrun` group, the ranks without a connection follow the first one."""
+        """Waits for the first round. In a `torchrun` group, the ranks without a link follow the first one.
+
+        It raises `Alone` if there is no run for this training.
+        """
         self.number, self.step, self.is_finished = 0, 0, False
-        self._node = Channel(connection, explain, Group())
-        self._weights = weights = self._node.open(weights)
+        self._node, self._weights, self._writes = Channel(link, group), weights, writes
+        self._node.open(weights, skipped)
+        first = self._node.hear(waits=True)
+        if not first or first["do"] == "alone":
+            raise Alone
         self._fragments, self._watch = Fragments(weights), Watch(weights)
         self._counter, self._range_test, self._length = StepCounter(weights), RangeTest(), Length(is_within_loop)
-        self._looks = Looks(weights, self._fetch, self._may_look)
+        self._looks = Looks(weights, self._fetch, self._may_look, writes, group)
         # The calls that an exchange has yet to make. They remain if Ctrl-C interrupts it.
         self._pending_calls: list[Callable[[], None]] = []
         self._round = Round()
@@ -67,25 +86,32 @@ class Member:
         self._given: dict[str, Any] | None = None
         # The steps of a search for the learning rate that is under way, and the steps after the run's end.
         self._tested, self._undone = 0, 0
-        self._obey_next(waits=True)
-        weights.note_dormant()
+        # A hash of the weights that were given, and what the script has held at its end.
+        self._given_hash, self._loads = "", True
+        self._farewell: dict[str, Any] | None = None
+        # The last step whose loss was that of the agreed model, and whether the present one is such a step.
+        self._probed_at, self._is_at_agreed = 0, False
+        self._obey(first)
+        weights.note_start()
+        if Seeds.are_given() and link and not Seeds.has_told:
+            Seeds.has_told = True
+            print(f"note: {SEED_NOTE}", file=sys.stderr)
+        self._seeds = Seeds.take_over(self.number, self.step)
         self._go_on()
+        writes.begin()
         self._round.began, self._round.copying = time.monotonic(), 0.0
-        own = f"{int(torch.randint(1 << 31, (), device='cpu'))} {self.number} {self.step}"
-        random.seed(own)
-        np.random.seed(random.getrandbits(32))
-        torch.manual_seed(random.getrandbits(63))
+        self.waited_at_start_s = link.waited_s if link else 0.0
 
-    def log(self, loss: Any = None, *, held_out: Any = None) -> None:
-        """Names the training loss, or one on held-out rows. The run is rolled back if either diverges.
+    @property
+    def has_arrived(self) -> bool:
+        """Whether its last step has ended a loop."""
+        return self._length.left == 0
 
-        A loop with a variable `loss` need not name that.
-        """
+    def log(self, loss: Any, held_out: Any) -> None:
         self._losses.log(loss, held_out)
 
     @contextmanager
     def agreed(self) -> Iterator[None]:
-        """Within this block, the model has the weights that all members agree on, as it has after `eval()`."""
         self._resume()
         if self._given:
             yield
@@ -104,25 +130,27 @@ class Member:
         if not self._counter.enter(optimizer):
             return False
         if self._counter.depth == 1 and not self._is_testing(optimizer):
-            if self._looks.hide():
-                self._looks.tell_once(
-                    "your script has loaded weights in the middle of the run, which the other members cannot follow; "
-                    "it goes on with those from before"
-                )
-            if self._looks.loads:
-                self._looks.loads = 0
+            self._is_at_agreed = self._looks.shown is not None and not self._writes.is_counted()
+            self._looks.hide()
+            if self._writes.is_load():
                 self._orthogonalizer.forget()
             self._orthogonalizer.before_step(optimizer, self._counter.known[optimizer].ids)
         self._brake.before_step(optimizer, is_outermost=self._counter.depth == 1)
         return True
 
-    def after_step(self, optimizer: torch.optim.Optimizer) -> None:
-        steps = self._counter.leave(optimizer)
-        if steps is not None:
-            self._brake.after_step()
-            self._orthogonalizer.after_step()
-        if steps is None or self._tested:
+    def after_step(self, optimizer: torch.optim.Optimizer, loss: Any = None) -> None:
+        """`loss` is what the step's closure has returned."""
+        if (steps := self._counter.leave(optimizer)) is None:
             return
+        self._brake.after_step()
+        self._orthogonalizer.after_step()
+        try:
+            if not self._tested:
+                self._count(steps, loss)
+        finally:
+            self._writes.note()
+
+    def _count(self, steps: int, loss: Any) -> None:
         self._resume()
         if self._given and (self.is_finished or not steps):
             return self._undo(steps)
@@ -134,8 +162,12 @@ class Member:
         self._watch.count_step()
         length.count(steps, self._counter.is_new)
         now.taken, self.step, self._looks.lines.step = now.taken + steps, self.step + steps, self._watch.steps
-        if now.taken > now.due - WINDOW or (length.left is not None and length.left < WINDOW):
-            self._losses.note_step()
+        is_near_end = length.left is not None and length.left < WINDOW
+        if self._is_at_agreed and not self._losses.is_logged:
+            self._probed_at = self._watch.steps
+            self._losses.note_agreed(loss)
+        elif now.taken > now.due - WINDOW or is_near_end or self._losses.restored is not None:
+            self._losses.note_step(loss)
         if self._given:
             self._given = None
             self._node.say("progress", **self._progress())
@@ -144,14 +176,32 @@ class Member:
             self._go_on()
         if arrives:
             self._end_round("arrives")
+        else:
+            self._probe()
+
+    def _probe(self) -> None:
+        """Now and then, the next step takes its loss at the agreed model. The node compares that with the others."""
+        steps, losses = self._watch.steps, self._losses
+        is_due = steps >= max(PROBED_FROM, self._probed_at + max(PROBED_APART, steps // PROBES_PER_DOUBLING))
+        is_plain = losses.is_watched and losses.is_meaningful and losses.has_any and not losses.is_logged
+        if is_due and is_plain and self._node.group.ranks is None and self._may_look():
+            self._probed_at = steps
+            self._looks.show(partial(self._fetch, is_quiet=True))
 
     def leave(self, wait_s: float | None = None) -> None:
-        """Sends the last steps, and waits for the agreed model with them. Weights that the script has loaded stay."""
+        """Sends the last steps, and waits for the agreed model with them. Weights that the script has written stay."""
         self._node.set_timeout(wait_s)
         self._resume()
         self._report_undone()
-        loaded = self._weights.copy() if self._looks.has_loaded else None
+        keeps = self._weights.is_dropped or self._node.group.share(self._has_own_choice())
+        if keeps:
+            self.note_end()
+            self._looks.forget()
+            # They are no steps, so they are not sent.
+            if not self._given:
+                return
         self._looks.hide()
+        self._loads = not keeps
         if self.is_finished:
             self._load()
         elif self._is_on_its_own() and self._node.group.ranks is None:
@@ -160,9 +210,10 @@ class Member:
                 self._finish()
         else:
             self._finish()
-        if loaded:
-            self._weights.restore(loaded)
-            self._looks.has_loaded = True
+
+    def _has_own_choice(self) -> bool:
+        """Whether the script has put other weights into its model since its last step, such as its best ones."""
+        return self._writes.has_any() if self._given else self._writes.is_replacement()
 
     def _finish(self) -> None:
         if not self._given:
@@ -178,19 +229,43 @@ class Member:
 
     def holds(self) -> str:
         """Which weights the model has, in the words of the protocol."""
-        if self._looks.has_loaded:
+        if self._weights.digest() != self._given_hash if self._given else self._has_own_choice():
             return "loaded"
         if self._given and not self._is_on_its_own():
             return "last" if self.is_finished or self._given["is_common"] else "agreed"
         return "own" if self._looks.shown is None else "agreed"
 
-    def close(self, holds: str | None = None) -> None:
-        if holds:
-            self._report_undone()
-            self._node.say("farewell", weights=holds)
+    def note_end(self) -> None:
+        """Notes the weights with which the script has ended."""
+        self._farewell = self._farewell or {"weights": self.holds(), "hash": self._weights.digest()}
+
+    def drop_model(self) -> None:
+        """Lets go of all that keeps the model's tensors alive."""
+        self._resume()
+        self.note_end()
+        self._looks.forget()
+        self._watch.minibatch.close()
+        self._orthogonalizer.matrices, self._orthogonalizer.open, self._fragments.rounded = [], [], {}
+
+    def close(self, has_next: bool = False, has_others: bool = False) -> None:
+        """Leaves the run, maybe for the next training. The script `has_others` if it has trained some models alone."""
+        self._report_undone()
+        if has_next:
+            self._farewell = {"weights": "own"}
+        self.note_end()
+        self._node.say("farewell", **self._farewell or {}, next=has_next, has_others=has_others)
+        self.abandon()
+
+    def abandon(self) -> None:
         self._looks.stop()
         self._watch.minibatch.close()
         self._node.close()
+
+    def facts(self) -> Facts:
+        weights, left = self._weights, self._length.left
+        sums = sum(own.sum.numel() * own.sum.element_size() for own in self._orthogonalizer.matrices or ())
+        host_bytes = NODE_BYTES * weights.starts[-1] + weights.host_bytes()
+        return Facts(None if left is None else self._length.done + left, self._losses.has_any, host_bytes, sums)
 
     def _go_on(self) -> None:
         """Merges and cuts what is due. Returns when the script may take a step."""
@@ -230,7 +305,7 @@ class Member:
             now.copying += time.thread_time() - worked
             report = {"steps": now.taken, "seconds": max(began - now.began, 0), "copying": now.copying}
             report |= {"minibatch": self._watch.hash, "orthogonalized": self._orthogonalizer.parameters}
-            report |= {reason: True} if reason else {}
+            report |= {"seeds": self._seeds} | ({reason: True} if reason else {})
             progress = self._progress(has_arrived=reason == "arrives")
 
             def keys() -> dict[str, Any]:
@@ -256,6 +331,10 @@ class Member:
             return False
         if waits:
             self._round.began += time.monotonic() - began
+        self._obey(order)
+        return True
+
+    def _obey(self, order: dict[str, Any]) -> None:
         if order["do"] == "train":
             self._merge(order)
         elif order["do"] == "ahead":
@@ -263,7 +342,6 @@ class Member:
             self._round.waits = order.get("waits", True)
         else:
             self._take(order)
-        return True
 
     def _merge(self, order: dict[str, Any]) -> None:
         now, numbers, began, worked = self._round, self._node.model(), time.monotonic(), time.thread_time()
@@ -275,12 +353,15 @@ class Member:
             self._orthogonalizer.forget()
         if order["reset"]:
             self._brake.reset()
-            self._losses.window.clear()
+            self._losses.roll_back()
         if now.number == 1 and order["step"] >= LATE_STEPS and self._node.link:
             print(f"note: the run is at step {order['step']}; {LATE_NOTE}", file=sys.stderr)
         if now.number == 1 and not self._weights.are_near(numbers):
             replace_copies(self._weights, numbers)
+            if self._node.link:
+                print("note: your script goes on from the run's weights, instead of its own", file=sys.stderr)
         self._weights.thaw(order["frozen"])
+        self._fragments.settle()
         parts = self._fragments.parts(order["merge"])
         self._pending_calls = [partial(self._fragments.merge, part, numbers, order["add"]) for part in parts]
         self._resume()
@@ -294,15 +375,22 @@ class Member:
         self._round.ahead = 0
         self._weights.thaw(order.get("frozen", 0))
         self._node.group.spread(self._node.model(order["offset"]))
-        self._pending_calls = [self._load]
+        self._pending_calls = [self._load, self._note_given]
         self._resume()
+
+    def _note_given(self) -> None:
+        if self._loads:
+            self._given_hash = self._weights.digest()
 
     def _load(self) -> None:
         assert self._given
+        if not self._loads:
+            return
         numbers = self._node.model(self._given["offset"])
         self._weights.read(numbers)
         self._orthogonalizer.forget()
         self._fragments.note_rounding(numbers)
+        self._writes.note_own()
 
     def _resume(self) -> None:
         while self._pending_calls:
@@ -329,17 +417,10 @@ class Member:
         if self._tested and not tested:
             self._orthogonalizer.forget()
             self._looks.hide()
-            self._looks.keep()
         elif tested and not self._tested:
-            if self._looks.has_loaded:
-                self._looks.hide()
-                self._round.taken = max(self._round.taken - RANGE_STEPS, 0)
-                self._length.begin_again()
-            else:
-                # The script keeps these steps, so they were a warm-up.
-                self._looks.forget()
-                self._round.taken += tested - RANGE_STEPS
-                self._length.done += tested - RANGE_STEPS
+            # The script has kept these steps, so they were a warm-up.
+            self._round.taken += tested - RANGE_STEPS
+            self._length.done += tested - RANGE_STEPS
         return self._tested > 0
 
     def _may_look(self) -> bool:
@@ -347,15 +428,16 @@ class Member:
         is_in_step = self._counter.depth > 0 or bool(self._pending_calls)
         return not (self._given or is_in_step or self._tested) and bool(self._node.link or self._weights.is_sharded)
 
-    def _fetch(self, is_asked: bool = False) -> torch.Tensor | None:
+    def _fetch(self, is_asked: bool = False, is_quiet: bool = False) -> torch.Tensor | None:
         """The numbers of the agreed model. A script that `is_asked` for them gets even a stale one."""
         if is_asked or not self._round.is_stale:
             order = self._node.ask_for_model(is_shared=is_asked or self._weights.is_sharded)
             if is_asked or not order.get("is_stale"):
                 return self._node.model(order["offset"])
-        self._looks.tell_once(
-            "your script evaluates and saves its own weights while the agreed model lacks many of its steps"
-        )
+        if not is_quiet:
+            self._looks.tell_once(
+                "your script evaluates and saves its own weights while the agreed model lacks many of its steps"
+            )
         return None
 
 

@@ -23,8 +23,8 @@ LIBRARIES = (sysconfig.get_path("stdlib") + os.sep, sysconfig.get_path("scripts"
 UNFREEZING = re.compile(
     r"^[^#]*(\.requires_grad\s*=(?!=|\s*False)|requires_grad_\((?!False)|[Uu]nfreeze|\.fine_tune\(|Finetuning)"
 )
-# The usual names of the loss. The last one is that of Hugging Face's `Trainer`.
-LOSS_NAMES = ("loss", "train_loss", "tr_loss_step")
+# The usual names of the loss. The last ones are those of the `Trainer`s of Hugging Face and Lightning.
+LOSS_NAMES = ("loss", "train_loss", "tr_loss_step", "closure_result")
 # Number of values of each input that are hashed.
 SAMPLE = 4096
 
@@ -63,7 +63,12 @@ def locals_of(frame: FrameType) -> Mapping[str, Any]:
     # The frame would keep this snapshot, and with it tensors that the loop has deleted.
     snapshot = frame.f_locals
     own = dict(snapshot)
-    snapshot.clear()
+    if {"locals", "vars"}.isdisjoint(frame.f_code.co_names):
+        snapshot.clear()
+    else:
+        # `settings = locals()` is the same dictionary. What it lacked then follows `settings` in it.
+        for name in itertools.dropwhile(lambda name: own[name] is not snapshot, own):
+            del snapshot[name]
     return own
 
 

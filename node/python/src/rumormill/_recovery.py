@@ -14,6 +14,8 @@ from ._observe import LossVariable
 
 # The node judges the median loss of this number of steps.
 WINDOW = 16
+# This number of losses after a rollback shows whether the earlier model is any better.
+RESTORED = 2
 # In reinforcement learning, a loss rises when the agent gets better.
 ENVIRONMENTS = ("gym", "gymnasium")
 
@@ -29,23 +31,48 @@ class Losses:
         self.is_meaningful = not any(name in sys.modules for name in ENVIRONMENTS)
         self.is_logged, self.variable = False, LossVariable()
         self.window, self.held_out = deque[Loss](maxlen=WINDOW), deque[Loss](maxlen=WINDOW)
+        # The first losses after a rollback, while they are collected.
+        self.restored: list[Loss] | None = None
+        self.agreed: list[Loss] = []
+        self.has_any = False
+
+    def roll_back(self) -> None:
+        self.window.clear()
+        self.restored = []
+
+    def add(self, loss: Any) -> None:
+        self.has_any = True
+        self.window.append(detached(loss))
+        if self.restored is not None and len(self.restored) < RESTORED:
+            self.restored.append(self.window[-1])
 
     def log(self, loss: Any, held_out: Any) -> None:
         if loss is not None:
             self.is_logged = True
-            self.window.append(detached(loss))
+            self.add(loss)
         if held_out is not None:
             self.held_out.append(detached(held_out))
 
-    def note_step(self) -> None:
+    def note_step(self, of_closure: Any) -> None:
         """It must be called from within a step."""
-        if not self.is_logged and (loss := self.variable.read()) is not None:
-            self.window.append(detached(loss))
+        if not self.is_logged and (loss := self.find(of_closure)) is not None:
+            self.add(loss)
+
+    def note_agreed(self, of_closure: Any) -> None:
+        """Notes the loss of a step that has begun at the agreed model."""
+        if (loss := self.find(of_closure)) is not None:
+            self.agreed.append(detached(loss))
+
+    def find(self, of_closure: Any) -> Any:
+        is_number = isinstance(of_closure, float) or (torch.is_tensor(of_closure) and of_closure.numel() == 1)
+        return of_closure if is_number else self.variable.read()
 
     def take(self) -> Callable[[], dict[str, Any]]:
         """Returns a function that makes the keys of a report. That one waits for the device."""
         window, held_out = list(self.window), list(self.held_out) if self.is_watched else []
         is_judged = self.is_watched and (self.is_meaningful or self.is_logged)
+        restored = self.restored if self.restored and len(self.restored) == RESTORED else []
+        self.restored, agreed, self.agreed = None if restored else self.restored, self.agreed, []
         self.window.clear()
         self.held_out.clear()
 
@@ -53,16 +80,17 @@ class Losses:
             losses = numbers(window)
             finite = [loss for loss in losses if loss is not None]
             mean = sum(loss / len(finite) for loss in finite) if finite else None
-            return {"loss": mean, "losses": losses * is_judged, "held_out": numbers(held_out)}
+            judged = {"losses": losses, "restored": numbers(restored), "agreed": numbers(agreed)} if is_judged else {}
+            return judged | {"loss": mean, "held_out": numbers(held_out)}
 
         return keys
 
 
 def detached(loss: Any) -> Loss:
-    """Only a plain tensor on the CPU can be read without waiting."""
+    """Only a plain tensor on the CPU can be read without waiting. A CUDA graph overwrites its outputs."""
     if type(loss) is torch.Tensor and loss.is_cpu:
         return float(loss.item())
-    return loss.detach() if torch.is_tensor(loss) else float(loss)
+    return loss.detach().clone() if torch.is_tensor(loss) else float(loss)
 
 
 def numbers(losses: list[Any]) -> list[float | None]:

@@ -47,8 +47,7 @@ class StepCounter:
                 check(optimizer)
         if not known.ids:
             return False
-        if getattr(optimizer, "defaults", {}).get("capturable"):
-            check_stream()
+        check_stream()
         # An exception may have ended the calls that seem to be open.
         self.depth = max(open_calls(), 1) if self.depth else 1
         if self.depth == 1:

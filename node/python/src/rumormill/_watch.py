@@ -1,6 +1,11 @@
 """Looks for a script's mistakes."""
 
+import random
 import sys
+import zlib
+
+import numpy as np
+import torch
 
 from ._observe import Minibatch
 from ._weights import Weights
@@ -18,11 +23,37 @@ class Watch:
         self.minibatch.close()
         self.hash, self.steps = self.minibatch.hash or self.hash, self.steps + 1
         if is_watched(self.steps):
-            self.minibatch = Minibatch(list(self.weights.modules.values()))
+            self.minibatch = Minibatch([] if self.weights.is_compiled else list(self.weights.modules.values()))
 
     def check_unshared(self, rounds: int, is_last: bool) -> None:
         if (is_last or is_watched(rounds)) and not self.has_warned:
             self.has_warned = warn(self.weights.unshared_change())
+
+
+class Seeds:
+    """The default generators. Members whose seeds differ may split their rows differently."""
+
+    # The seed that this package has given to PyTorch, and the hash before that.
+    given: int | None = None
+    hash, has_told = 0, False
+
+    @classmethod
+    def take_over(cls, member: int, step: int) -> int:
+        """Gives each member other random numbers from now on. Returns a hash of the script's seeds, never zero."""
+        if torch.initial_seed() != cls.given:
+            # A generator that was never used has a random seed at each member.
+            python, numpy = random.getstate()[1], np.random.get_state(legacy=False)["state"]
+            used = python[:4] * (python[-1] < 624), numpy["key"][:4].tolist() * (numpy["pos"] < 623)
+            cls.hash = zlib.crc32(repr((torch.initial_seed(), used)).encode()) % 0xFFFF + 1
+        random.seed(f"{int(torch.randint(1 << 31, (), device='cpu'))} {member} {step}")
+        np.random.seed(random.getrandbits(32))
+        cls.given = torch.manual_seed(random.getrandbits(63)).initial_seed()
+        return cls.hash
+
+    @classmethod
+    def are_given(cls) -> bool:
+        """Whether the script has set no seed since an earlier training."""
+        return torch.initial_seed() == cls.given
 
 
 def is_watched(number: int) -> bool:

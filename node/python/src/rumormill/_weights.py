@@ -8,39 +8,23 @@
 """
 
 import hashlib
-import json
 import os
-import struct
 from bisect import bisect_right
-from collections.abc import Iterable, Iterator, Mapping, Sequence
+from collections.abc import Iterable, Iterator, Mapping, MutableMapping, Sequence
 from itertools import accumulate
 from typing import Any
+from weakref import WeakValueDictionary
 
 import torch
 
+from . import _fixed
 from ._command import Error
 from ._observe import may_unfreeze
+from ._tensors import DTYPES, assign, download, is_sharded, local, raw, whole
 from ._torch import listed, plain_name, unwrapped
 
-__all__ = ["Weights", "assign", "is_sharded", "optimized", "unwrapped", "whole"]
-
-# With more bytes of fixed tensors, exports have only the others. That is so for the adapters of a large model.
-FIXED_BYTES_MAX = 1 << 30
 # With more frozen parameters, a node holds them only if the user asks for it.
 DORMANT_MAX = 1 << 28
-# The names of number types in safetensors files.
-DTYPES = {
-    "torch.float64": "F64",
-    "torch.float32": "F32",
-    "torch.float16": "F16",
-    "torch.bfloat16": "BF16",
-    "torch.int64": "I64",
-    "torch.int32": "I32",
-    "torch.int16": "I16",
-    "torch.int8": "I8",
-    "torch.uint8": "U8",
-    "torch.bool": "BOOL",
-}
 
 
 def optimized(optimizer: torch.optim.Optimizer) -> list[torch.Tensor]:
@@ -51,17 +35,25 @@ class Weights:
     """The tensors of some modules, by the prefix of their names, and those of some optimizers.
 
     If these `are_all` optimizers of the script, parameters that none of them holds are not trained.
+
+    Modules and optimizers are held weakly, so that the script can free them.
     """
 
     def __init__(
-        self,
-        modules: Mapping[str, torch.nn.Module],
-        optimizers: Sequence[torch.optim.Optimizer],
-        are_all: bool = False,
-        is_of_protocol_20: bool = False,
+        self, modules: Mapping[str, torch.nn.Module], optimizers: Sequence[torch.optim.Optimizer], are_all: bool = False
     ) -> None:
-        self.modules, self.optimizers, self.is_inspected = modules, optimizers, False
-        layers = [layer for module in modules.values() for layer in module.modules()]
+        self.modules = WeakValueDictionary({prefix: unwrapped(module) for prefix, module in modules.items()})
+        self.optimizers = WeakValueDictionary(dict(enumerate(optimizers)))
+        self.name = "+".join(type(module).__name__ for module in self.modules.values()) or "tensors"
+        self.is_compiled = any("_orig_mod" in name for own in modules.values() for name, _ in own.named_modules())
+        # Whether the script has dropped the model, and whether it trains a tensor that is fixed.
+        self.is_inspected, self.is_dropped, self.has_thawed = False, False, False
+        self.classify(are_all)
+
+    def classify(self, are_all: bool = False, is_of_protocol_20: bool = False) -> None:
+        """Sorts the tensors. A run of release 0.3.0 shares others."""
+        optimizers = list(self.optimizers.values())
+        layers = [layer for module in self.modules.values() for layer in module.modules()]
         if any(type(layer).__name__ == "FullyShardedDataParallel" for layer in layers):
             raise Error("FullyShardedDataParallel hides the model's parameters; shard it with `fully_shard` instead")
         tensors = self.state()
@@ -75,7 +67,9 @@ class Weights:
         resting = [each for each in optimizers if not any(value.requires_grad for value in optimized(each))]
         active = {id(value) for value in tensors.values() if value.requires_grad}
         active |= {id(value) for each in resting for value in optimized(each)}
-        self.holders = {id(value): (own, name) for own in layers for name, value in own.named_buffers(recurse=False)}
+        self.holders: dict[int, tuple[dict[str, Any], str]] = {
+            id(value): (own._buffers, name) for own in layers for name, value in own.named_buffers(recurse=False)
+        }
         dormant: set[int] = set()
         if is_of_protocol_20:
             may_be_buffer = {id(value) for value in tensors.values()}
@@ -87,18 +81,20 @@ class Weights:
         self.sort(tensors, active, dormant, may_be_buffer)
         self.ids = {id(value) for value in self.trained.values()}
         # The modules through which the script can look at trained parameters.
-        self.layers = {id(own) for own in layers if any(id(value) in self.ids for value in own.parameters())}
+        self.layers = WeakValueDictionary(
+            {id(own): own for own in layers if any(id(value) in self.ids for value in own.parameters())}
+        )
         self.is_sharded = any(map(is_sharded, tensors.values()))
         self.sizes = [value.numel() for value in self.shared()]
         self.starts = [0, *accumulate(self.sizes)]
         # The number of tensors that the run does not train yet.
         self.asleep = len(self.dormant)
-        self.samples = {name: sample(value) for name, value in (self.fixed | self.dormant).items()}
+        self.samples = {name: _fixed.sample(value) for name, value in {**self.fixed, **self.dormant}.items()}
 
     def sort(self, tensors: dict[str, torch.Tensor], active: set[int], dormant: set[int], buffers: set[int]) -> None:
         self.dormant: dict[str, torch.Tensor] = {}
         self.trained: dict[str, torch.Tensor] = {}
-        self.fixed: dict[str, torch.Tensor] = {}
+        self.fixed: MutableMapping[str, torch.Tensor] = {}
         self.buffers: dict[str, int] = {}
         self.tied: dict[str, str] = {}
         first_names: dict[int, str] = {}
@@ -119,10 +115,6 @@ class Weights:
         self.trained = self.dormant | self.trained
         self.names = [*self.trained, *self.buffers]
 
-    def of_protocol_20(self) -> "Weights":
-        """The same model, with the tensors that a run of release 0.3.0 shares."""
-        return Weights(self.modules, self.optimizers, is_of_protocol_20=True)
-
     def state(self) -> dict[str, torch.Tensor]:
         """The modules' `state_dict`, under the names that it has without wrappers."""
         self.is_inspected = True
@@ -130,7 +122,7 @@ class Weights:
             return {
                 prefix + plain_name(name): value
                 for prefix, module in self.modules.items()
-                for name, value in unwrapped(module).state_dict(keep_vars=True).items()
+                for name, value in module.state_dict(keep_vars=True).items()
                 if torch.is_tensor(value)
             }
         finally:
@@ -148,7 +140,7 @@ class Weights:
                 value = self.trained[name]
             elif holder := self.holders.get(self.buffers[name]):
                 # A module may replace its buffers at any time.
-                value = getattr(*holder)
+                value = holder[0][holder[1]]
             else:
                 value = (state := state or self.state())[name]
             values.append(torch.view_as_real(value.data) if value.is_complex() else value.data)
@@ -157,7 +149,6 @@ class Weights:
     def hold(self, parameters: list[torch.Tensor]) -> frozenset[int]:
         """Notes the parameters of an optimizer, and returns those that are shared."""
         self.held.update(map(id, parameters))
-        self.check_thawed()
         return frozenset(self.ids.intersection(map(id, parameters)))
 
     def is_trained(self, value: torch.Tensor) -> bool:
@@ -168,29 +159,26 @@ class Weights:
         places = (place for place, value in enumerate(self.dormant.values()) if self.is_trained(value))
         return self.starts[next(places, len(self.dormant))]
 
-    def note_dormant(self) -> None:
-        """Notes that the dormant parameters have got the run's numbers."""
-        self.samples |= {name: sample(value) for name, value in self.dormant.items()}
+    def note_start(self) -> None:
+        """Notes that the run has begun. Dormant parameters have its numbers, and the script may free fixed tensors."""
+        self.samples |= {name: _fixed.sample(value) for name, value in self.dormant.items()}
+        self.fixed = WeakValueDictionary(self.fixed)
+
+    def drop(self) -> None:
+        """Lets go of all tensors."""
+        self.is_dropped, self.trained, self.dormant, self.fixed, self.holders, self.ids = True, {}, {}, {}, {}, set()
 
     def thaw(self, frozen: int) -> None:
         """Notes how many parameters the run does not train yet."""
         self.asleep = min(self.asleep, bisect_right(self.starts, frozen) - 1)
 
     def check_thawed(self) -> None:
-        if names := [name for name, value in self.fixed.items() if self.is_trained(value) and value.numel()]:
-            raise Error(
-                f"your script has unfrozen {listed(names)}, which this run cannot share, so its model would be wrong; "
-                "make a new run, with RUMORMILL_UNFREEZE=1 at all members"
-            )
+        self.has_thawed |= any(self.is_trained(value) and value.numel() for value in self.fixed.values())
 
     def copy(self) -> list[torch.Tensor]:
         """The tensors that the run trains, and the buffers."""
         with torch.inference_mode(False):
             return [whole(value).to("cpu", copy=True) for value in self.shared()[self.asleep :]]
-
-    def restore(self, copy: list[torch.Tensor]) -> None:
-        for value, kept in zip(self.shared()[-len(copy) :], copy, strict=True):
-            assign(value, kept)
 
     def parts(self, numbers: torch.Tensor) -> Iterator[tuple[torch.Tensor, torch.Tensor]]:
         """Each shared tensor with its part of the file's numbers."""
@@ -199,21 +187,35 @@ class Weights:
             yield value, part.view(value.shape)
 
     def describe(self) -> dict[str, Any]:
-        frozen = hashlib.sha256()
         shapes = [(name, tuple(value.shape)) for name, value in zip(self.names, self.shared(), strict=True)]
-        for value in self.fixed.values():
-            frozen.update(raw(value))
-        return {
+        return _fixed.describe(self.fixed) | {
             "tensors": shapes[: len(self.trained)],
             "buffers": shapes[len(self.trained) :],
             "thawing": len(self.dormant),
-            "frozen": frozen.hexdigest(),
-            "name": "+".join(type(unwrapped(module)).__name__ for module in self.modules.values()) or "tensors",
+            "name": self.name,
+            "memory": self.host_bytes(),
         }
+
+    def host_bytes(self) -> int:
+        """The memory that the script needs as a member: a copy for looks, what rounding takes, and pinned memory."""
+        total = 0
+        for value in self.shared():
+            size, is_rounded = value.numel() * value.element_size(), value.element_size() == 2
+            # PyTorch rounds pinned memory up to a power of two, and keeps it.
+            pinned = 1 << (4 * value.numel() - 1).bit_length() if value.is_cuda else 0
+            total += size * (1 + is_rounded) + pinned
+        return total
+
+    def digest(self) -> str:
+        """A hash of the parameters that the run trains. Of sharded ones, it has this rank's part."""
+        digest = hashlib.sha256()
+        for value in self.shared()[self.asleep : len(self.trained)]:
+            digest.update(raw(local(value)))
+        return digest.hexdigest()[:16]
 
     def write(self, numbers: torch.Tensor) -> None:
         for value, part in self.parts(numbers):
-            part.copy_(whole(value))
+            download(part, whole(value))
 
     def read(self, numbers: torch.Tensor) -> None:
         """Dormant parameters stay as they are. The script may have changed them, as it does those of a teacher."""
@@ -227,53 +229,18 @@ class Weights:
         pairs = list(self.parts(numbers))[: len(self.trained)]
         return all(torch.allclose(whole(value).cpu(), part.to(value.dtype), 1e-4, 1e-5) for value, part in pairs)
 
-    def write_fixed(self, path: str) -> str | None:
-        """Writes what only exports need, as a safetensors file. Returns a note if something is left out."""
-        fixed = {name: value for name, value in self.fixed.items() if str(value.dtype) in DTYPES}
-        if sum(value.numel() * value.element_size() for value in fixed.values()) > FIXED_BYTES_MAX:
-            fixed = {}
-        header: dict[str, Any] = {"__metadata__": {"tied": json.dumps(self.tied)}}
-        end = 0
-        for name, value in fixed.items():
-            start, end = end, end + value.numel() * value.element_size()
-            header[name] = {"dtype": DTYPES[str(value.dtype)], "shape": value.shape, "data_offsets": [start, end]}
-        with open(path, "wb") as file:
-            text = json.dumps(header).encode()
-            file.write(struct.pack("<Q", len(text)) + text)
-            file.writelines(raw(value) for value in fixed.values())
-        lacking = [name for name in self.fixed if name not in fixed]
-        return f"exports lack the frozen {listed(lacking)}; load them with strict=False" if lacking else None
-
     def unshared_change(self) -> str | None:
         """A note if the script changes a tensor that it does not train."""
         asleep = {
             name: value for name, value in list(self.dormant.items())[: self.asleep] if not self.is_trained(value)
         }
-        state = self.fixed | (self.state() if self.fixed else {})
-        names = [name for name in self.fixed if sample(state[name]) != self.samples[name]]
-        names += [name for name, value in asleep.items() if sample(value) != self.samples[name]]
+        state = self.state() if len(self.samples) > len(self.dormant) else {}
+        fixed = {name: value for name, value in state.items() if name in self.samples and name not in self.dormant}
+        unshared = {name: value for name, value in fixed.items() if not self.is_trained(value)} | asleep
+        names = [name for name, value in unshared.items() if _fixed.sample(value) != self.samples[name]]
         return (
             f"no optimizer trains {listed(names)}, so their changes are neither shared nor exported" if names else None
         )
-
-
-def is_sharded(value: torch.Tensor) -> bool:
-    return hasattr(value, "placements")
-
-
-def whole(value: Any) -> torch.Tensor:
-    """All ranks must ask for a sharded tensor."""
-    full: torch.Tensor = value.full_tensor() if is_sharded(value) else value
-    return full
-
-
-def assign(value: Any, numbers: torch.Tensor) -> None:
-    if is_sharded(value):
-        from torch.distributed.tensor import distribute_tensor
-
-        own = distribute_tensor(numbers.to(value.dtype), value.device_mesh, value.placements, src_data_rank=None)
-        value, numbers = value.to_local(), own.to_local()
-    value.copy_(numbers)
 
 
 def copies_among(layers: list[torch.nn.Module], held: set[int]) -> set[int]:
@@ -315,16 +282,3 @@ def may_travel(value: torch.Tensor) -> bool:
     if isinstance(value, torch.nn.Parameter) or not is_plain:
         return False
     return bool(value.cpu().double().abs().max() <= (1e38 if value.is_floating_point() else 1 << 24))
-
-
-def sample(value: torch.Tensor) -> bytes:
-    """Some of a tensor's bytes."""
-    value = value.to_local() if hasattr(value, "to_local") else value
-    return bytes(raw(value if value.is_sparse else value.detach().reshape(-1)[:: value.numel() // 64 | 1]))
-
-
-def raw(value: torch.Tensor) -> bytes | memoryview:
-    """A tensor's bytes."""
-    dense = value.to_dense() if value.is_sparse else whole(value)
-    flat = dense.detach().reshape(-1).to("cpu", copy=True, memory_format=torch.contiguous_format)
-    return flat.view(torch.uint8).numpy().data if value.numel() else b""

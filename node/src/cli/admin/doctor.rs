@@ -1,5 +1,6 @@
 //! `rumormill doctor`: checks what a node needs from its machine and its network.
 
+mod script;
 mod survey;
 
 use std::collections::BTreeSet;
@@ -41,7 +42,8 @@ const SPACE_MIN: u64 = 1 << 30;
 const WSL_NAT: &str = "WSL is behind a router of its own, so other machines neither find nor reach this one: put \
     `networkingMode=mirrored` under `[wsl2]` in %UserProfile%\\.wslconfig and run `wsl --shutdown`, or use rumormill for Windows";
 
-/// Check this machine and its network, and say what to do: sockets, clock, local network, reachability, data, disk
+/// Check this machine and its network, and say what to do: sockets, clock, local network, reachability, data, disk. With a script, try that
+/// on this machine's device instead
 #[derive(Clone, Debug, clap::Args)]
 pub(crate) struct DoctorArgs {
     /// Run file. Its data are checked
@@ -59,6 +61,9 @@ pub(crate) struct DoctorArgs {
     /// Compare with another machine, by the code in the last line of `rumormill doctor` there
     #[arg(long, value_name = "CODE", value_parser = Findings::from_code)]
     compare: Option<Findings>,
+    /// A training script to try for a few rounds, such as -- python train.py
+    #[arg(last = true, value_name = "SCRIPT", conflicts_with_all = ["compare", "peer"])]
+    script: Vec<String>,
 }
 
 /// What a check has found: what is fine, or what is wrong and the remedy.
@@ -66,12 +71,6 @@ type Finding = Result<String, String>;
 
 /// Runs the command.
 pub(crate) fn run(args: &DoctorArgs) -> Result<u8> {
-    let file = args.run.exists().then(|| RunFile::read(&args.run));
-    let directory = match (&args.data_dir, &file) {
-        (Some(directory), _) => directory.clone(),
-        (None, Some(Ok(file))) => directory_or_default(None, &file.run.ticket_id().short())?,
-        (None, _) => existing_directory(None).or_else(|_| home())?,
-    };
     let mut problems = 0;
     let mut tell = |about: &str, finding: Finding| {
         let (mark, text) = match &finding {
@@ -80,6 +79,17 @@ pub(crate) fn run(args: &DoctorArgs) -> Result<u8> {
         };
         problems |= u8::from(finding.is_err());
         crate::console::print(&format!("{mark:<8} {about:<14} {text}\n"))
+    };
+    if !args.script.is_empty() {
+        let found = script::try_out(&args.script)?;
+        found.into_iter().try_for_each(|(about, finding)| tell(&about, finding))?;
+        return Ok(problems);
+    }
+    let file = args.run.exists().then(|| RunFile::read(&args.run));
+    let directory = match (&args.data_dir, &file) {
+        (Some(directory), _) => directory.clone(),
+        (None, Some(Ok(file))) => directory_or_default(None, &file.run.ticket_id().short())?,
+        (None, _) => existing_directory(None).or_else(|_| home())?,
     };
     tell("disk", disk(&directory))?;
     let (port, sockets) = sockets(&directory);

@@ -46,6 +46,8 @@ pub(crate) struct Visit {
     host: Option<PeerId>,
     /// How long the host may be away.
     pub(crate) patience: Duration,
+    /// Whether the host is expected to be away for a moment, so that the user is not told.
+    pub(crate) is_quiet: bool,
     /// Why the last call or question has failed.
     problem: Option<String>,
     /// When the next line about a download is due.
@@ -71,6 +73,7 @@ impl Visit {
             addresses,
             host,
             patience: ANSWER_WAIT,
+            is_quiet: false,
             problem: None,
             news_at: Instant::now() + NEWS,
         })
@@ -160,7 +163,7 @@ impl Visit {
                     if peer.is_none() || peer == self.host =>
                 {
                     let problem = format!("{reason} ({hint})");
-                    if self.problem.is_none() && self.patience == ANSWER_WAIT {
+                    if self.problem.is_none() && self.patience == ANSWER_WAIT && !self.is_quiet {
                         let left = deadline.saturating_duration_since(Instant::now()).as_secs();
                         say!("no answer yet: {problem}; trying for {left} s more");
                     }

@@ -91,6 +91,7 @@ impl Sequel<'_> {
             early_s: early_s(self.members),
             key: Some(self.key),
             tickets_of: None,
+            earlier_trainings: 0,
             // The members that the manifest names may be the ones that are gone.
             admission: match run.admission {
                 Admission::Closed => Admission::Invited,

@@ -1,7 +1,7 @@
 //! `rumormill join`: takes part in a friend's run, with one line of text.
 
 mod code;
-mod fetch;
+pub(super) mod fetch;
 
 use std::path::Path;
 use std::time::Duration;
@@ -17,7 +17,7 @@ use crate::cli::common::project::HASH_DIGITS;
 use crate::cli::common::rows::Unfit;
 use crate::cli::common::visit::{Visit, runs_nearby};
 use crate::cli::runtime;
-use crate::cli::train::launch::{self, Launch};
+use crate::cli::train::launch::Launch;
 use crate::cli::train::options::Options;
 use crate::cli::train::share::contradiction::contradiction;
 use crate::config::address;
@@ -70,12 +70,12 @@ pub(crate) const TICKET_VARIABLE: &str = "RUMORMILL_TICKET";
 /// The run that the user has named.
 pub(crate) struct Destination {
     pub(crate) ticket: Option<TicketLine>,
-    addresses: Vec<Multiaddr>,
+    pub(super) addresses: Vec<Multiaddr>,
 }
 
 impl Destination {
     /// Begins a visit to its node.
-    fn visit(&self) -> Result<Visit> {
+    pub(super) fn visit(&self) -> Result<Visit> {
         Visit::new(
             &self.addresses,
             self.ticket.as_ref().and_then(|ticket| Some(ticket.secret?.guest())),
@@ -193,12 +193,11 @@ fn take_part(mut plan: Launch, destination: &Destination, args: &JoinArgs) -> Re
     let (run, (command, place)) =
         (plan.file.run.clone(), code::enter(&plan, destination, args)?.unzip());
     let script = (&command.as_ref().unwrap_or(&settings.inputs.script)[..], place.as_ref());
-    super::with_scripts(script, 1, options.json, Some(&run), |sessions| {
-        if let Some(session) = sessions.first() {
+    super::with_scripts(script, 1, options.json, Some(&run), |scripts| {
+        if let Some(session) = scripts.sessions.first() {
             fetch::base_of_script(&mut plan, session, destination)?;
         }
-        plan.file.node.inputs.session = sessions.first().cloned();
-        launch::run(plan, &options, None)
+        super::trainings::run(plan, &options, None, scripts)
     })
 }
 

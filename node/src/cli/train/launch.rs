@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use anyhow::{Context, Result};
 use rumormill::base::id::NodeId;
+use rumormill::base::time::Time;
 use rumormill::model::objective::Split;
 use rumormill::protocol::Config;
 use rumormill::subspace::projected_gradient::Gradient;
@@ -64,6 +65,8 @@ pub(crate) struct Launch {
     pub ticket: Option<TicketLine>,
     /// Whether other nodes may fetch the data files.
     pub shares_data: bool,
+    /// See [`Config::awaited`].
+    pub awaited: Option<(usize, Time)>,
 }
 
 impl Launch {
@@ -97,19 +100,35 @@ impl Launch {
 
     /// A node of this run with this data directory.
     pub(crate) fn in_directory(file: RunFile, directory: PathBuf) -> Launch {
-        Launch { file, run_path: None, directory, base: None, ticket: None, shares_data: false }
+        Launch {
+            file,
+            run_path: None,
+            directory,
+            base: None,
+            ticket: None,
+            shares_data: false,
+            awaited: None,
+        }
     }
 }
 
 /// What a command does as soon as the node is running.
 pub(crate) type OnStarted = Box<dyn FnOnce(Handle) + Send>;
 
-/// Runs a node to its end, and then in the runs that it follows. Returns the exit code.
+/// How a node has ended.
+pub(crate) struct End {
+    /// The exit code.
+    pub(crate) code: u8,
+    /// The number of members that its run has had.
+    pub(crate) members: usize,
+}
+
+/// Runs a node to its end, and then in the runs that it follows.
 pub(crate) fn run(
     mut plan: Launch,
     options: &Options,
     mut on_started: Option<OnStarted>,
-) -> Result<u8> {
+) -> Result<End> {
     let timeout = match options.timeout.map(Duration::try_from_secs_f64).transpose() {
         Ok(timeout) if timeout != Some(Duration::ZERO) => timeout,
         _ => {
@@ -122,8 +141,8 @@ pub(crate) fn run(
     let runtime = runtime()?;
     loop {
         let (directory, inputs) = (plan.directory.clone(), plan.file.node.inputs.clone());
-        if let Some(code) = runtime.block_on(start(plan, options, timeout, on_started.take()))? {
-            return Ok(code);
+        if let Some(end) = runtime.block_on(start(plan, options, timeout, on_started.take()))? {
+            return Ok(end);
         }
         anyhow::ensure!(
             inputs.session.is_none(),
@@ -136,13 +155,13 @@ pub(crate) fn run(
     }
 }
 
-/// Runs a node to its end. Returns the exit code, or `None` if it continues in another run.
+/// Runs a node to its end. Returns `None` if it continues in another run.
 async fn start(
     mut plan: Launch,
     args: &Options,
     timeout: Option<Duration>,
     on_started: Option<OnStarted>,
-) -> Result<Option<u8>> {
+) -> Result<Option<End>> {
     let directory = plan.directory.clone();
     let _lock = DirectoryLock::acquire(&directory)?;
     make_private(&directory);
@@ -170,8 +189,9 @@ async fn start(
     }
     let (daemon, handle) =
         Daemon::new(Setup { on_model: Some(on_model), distrust_log, timeout, ..setup })?;
-    // Of the processes of a local run, the first one names the model.
-    folder.get_or_init(|| (args.index == 0).then(|| keeper.folder_of_node(&directory)).flatten());
+    // Of the processes of a local run, the first one names the model. A trial of `doctor` keeps none.
+    let is_named = args.index == 0 && std::env::var_os("RUMORMILL_TRIAL").is_none();
+    folder.get_or_init(|| is_named.then(|| keeper.folder_of_node(&directory)).flatten());
     super::restart::note_start(&directory);
     let ended_file = directory.join(super::save::ENDED_FILE);
     let _ = std::fs::remove_file(&ended_file);
@@ -198,6 +218,10 @@ async fn start(
             "{refusal}; to take part, ask the run's creator for a new ticket, and join with a new --data-dir"
         );
     }
+    let members = outcome.status_report.status.members;
+    if plan.file.node.inputs.session.as_ref().is_some_and(|session| session.has_next()) {
+        return Ok(Some(End { code: 0, members }));
+    }
     outcome.status_report.line.accuracy_alone = alone.try_recv().ok();
     let code = finish(args, &plan.file.run.model, &directory, &outcome)?;
     if outcome.have_scripts_ended {
@@ -207,7 +231,7 @@ async fn start(
     if code == 0 && has_ended && !args.with_parent {
         train_on::advice(&plan.file.run, run_key.is_some()).iter().for_each(|line| say!("{line}"));
     }
-    Ok(Some(code))
+    Ok(Some(End { code, members }))
 }
 
 /// Loads the data and the model, and tells the user what was found in them.
@@ -306,10 +330,11 @@ fn set_up(
         gradient,
         run_key: run_key.as_ref().map(|key| key.keys.clone()),
         founding,
+        awaited: plan.awaited,
         guest,
         log: source,
         catch_up: part.catch_up,
-        model_wait: rumormill::base::time::Time::from_millis(1_000),
+        model_wait: Time::from_millis(1_000),
         ..protocol_config(args, &part, &identity, file.run.method)?
     };
     let network = network_config(args, Some(&file.run), &part, &peers, directory)?;

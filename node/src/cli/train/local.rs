@@ -95,7 +95,7 @@ pub(crate) fn run(args: &LocalArgs) -> Result<u8> {
     }
     if !args.run.inputs.script.is_empty() {
         args.run.check_for_script()?;
-        let work = |sessions: &[_]| scripts::run(args, &topology, sessions);
+        let work = |own: &mut super::Scripts<'_>| scripts::run(args, &topology, own);
         return super::with_scripts(
             (&args.run.inputs.script, None),
             topology.node_count(),

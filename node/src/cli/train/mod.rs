@@ -17,25 +17,25 @@ pub(crate) mod save;
 mod scripts;
 pub(crate) mod share;
 pub(crate) mod train_on;
-
-use std::sync::Arc;
+mod trainings;
 
 use anyhow::Result;
 use rumormill::run::manifest::Manifest;
 
-use crate::script::{Session, Workplace};
+use crate::script::Workplace;
+use scripts::Scripts;
 
-/// Does the work of a command with the sessions of `count` scripts, or with none if `command` is empty. They run in a `place`, or here.
+/// Does the work of a command with `count` scripts, or with none if `command` is empty. They run in a `place`, or here.
 /// `run` is the run that they join, if it exists.
 fn with_scripts(
     (command, place): (&[String], Option<&Workplace>),
     count: usize,
     is_json: bool,
     run: Option<&Manifest>,
-    work: impl FnOnce(&[Arc<Session>]) -> Result<u8>,
+    work: impl FnOnce(&mut Scripts<'_>) -> Result<u8>,
 ) -> Result<u8> {
     if command.is_empty() {
-        return work(&[]);
+        return work(&mut Scripts::default());
     }
     restart::around(|| scripts::around(command, place, count, is_json, run, work))
 }

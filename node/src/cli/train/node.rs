@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 use anyhow::Result;
 
 use crate::cli::common::directory::check_new_folder;
-use crate::cli::train::launch::{self, Launch};
+use crate::cli::train::launch::Launch;
 use crate::cli::train::options::Options;
 use crate::config::given::Given;
 use crate::config::inputs::Inputs;
@@ -46,8 +46,7 @@ pub(crate) fn run(args: &NodeArgs) -> Result<u8> {
         return Ok(0);
     }
     let run = plan.file.run.clone();
-    super::with_scripts((&inputs.script, None), 1, options.json, Some(&run), |sessions| {
-        plan.file.node.inputs.session = sessions.first().cloned();
-        launch::run(plan, options, None)
+    super::with_scripts((&inputs.script, None), 1, options.json, Some(&run), |scripts| {
+        super::trainings::run(plan, options, None, scripts)
     })
 }

@@ -116,13 +116,26 @@ impl Keeper {
         // The folder must still be new when the node goes on. But the run of a script without a limit has no other end.
         let goes_on = !(model.is_finished || self.is_local);
         let has_scripts = self.file.run.has_scripts();
+        let has_next = self.file.node.inputs.session.as_ref().is_some_and(|own| own.has_next());
         let is_endless = has_scripts
             && !self.file.node.inputs.session.as_ref().is_some_and(|script| script.will_return())
             && self.file.run.sparse.as_ref().is_some_and(|sparse| sparse.steps == ENDLESS_STEPS);
-        let exported =
-            self.export.iter().filter(|_| !goes_on || is_endless).try_for_each(|path| {
-                write(path).map(|()| say!("the model is in {}", path.display()))
-            });
+        let exported = self.export.iter().filter(|_| !goes_on || is_endless).try_for_each(|path| {
+            if self.file.run.earlier_trainings > 0 && path.exists() {
+                // An earlier training of this command has written it.
+                let new = tempfile::tempdir_in(path)?;
+                write(&new.path().join("model"))?;
+                for entry in new.path().join("model").read_dir()?.flatten() {
+                    std::fs::rename(entry.path(), path.join(entry.file_name()))?;
+                }
+            } else {
+                write(path)?;
+            }
+            if !has_next {
+                say!("the model is in {}", path.display());
+            }
+            anyhow::Ok(())
+        });
         let Some(folder) = folder else { return exported };
         let run = &self.file.run;
         let quality = Measure::new(&run.model).quality(test.accuracy, test.loss);
@@ -159,7 +172,11 @@ impl Keeper {
             return exported;
         }
         if has_scripts {
-            say!("the agreed model is in {}", folder.path.join(MODEL).display());
+            let (path, number) = (folder.path.join(MODEL), run.earlier_trainings + 1);
+            match has_next {
+                true => say!("training {number} has ended; its model is in {}", path.display()),
+                false => say!("the agreed model is in {}", path.display()),
+            }
             return exported;
         }
         let users =

@@ -1,11 +1,11 @@
 //! Runs a command around the training scripts of this machine. Their signals and exit codes are as they would be without it.
 
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::thread::JoinHandle;
 use std::time::Duration;
 
-use anyhow::{Context, Result, bail};
+use anyhow::{Context, Result, bail, ensure};
 use rumormill::run::manifest::Manifest;
 
 use crate::cli::common::signal::{is_awaited, leave_to_scripts, note_signal, was_signalled};
@@ -14,14 +14,64 @@ use crate::config::prepared::cores;
 use crate::config::script::FIXED_NAME;
 use crate::config::script::needs_old_tensors;
 use crate::console::refuse_if;
-use crate::script::message::Farewell;
+use crate::script::message::{Farewell, Held};
 use crate::script::process::{self, PARENT, Process};
-use crate::script::{Session, Workplace};
+use crate::script::{Connection, Session, Workplace};
 use crate::system::memory::available;
 use crate::system::{Signal, Signals, Stream};
 
 /// The failure of another script is reported unless the first one fails in the same way within this time.
 const SAME_FAILURE_WAIT: Duration = Duration::from_secs(2);
+
+/// The variable with the number of a script's first training, from 1. A script that resumes may skip earlier ones.
+pub(super) const TRAINING: &str = "RUMORMILL_TRAINING";
+
+/// The scripts of this machine, each in its present training.
+#[derive(Default)]
+pub(crate) struct Scripts<'a> {
+    /// Empty if the command has no script.
+    pub(crate) sessions: Vec<Arc<Session>>,
+    /// The run that they have joined at first, if it existed.
+    run: Option<&'a Manifest>,
+    /// Where the first script writes the tensors that only exports need.
+    fixed: PathBuf,
+    /// Whether a node restarts them after a crash.
+    are_restarted: bool,
+}
+
+impl Scripts<'_> {
+    /// Opens the session of a script, of which there are `count`. `None` if it ends instead.
+    fn open(&self, from: Connection, number: usize, count: usize) -> Result<Option<Arc<Session>>> {
+        let is_old = |own: &_| self.run.is_some_and(|run| needs_old_tensors(run, own));
+        let fixed = (number == 0).then_some(&*self.fixed);
+        let mut session = Session::open(from, fixed, count - number, available(), is_old)?;
+        session.iter_mut().for_each(|own| own.is_restarted = self.are_restarted);
+        Ok(session.map(Arc::new))
+    }
+
+    /// Waits until each script has ended, or has begun another training. Returns whether any has. Their nodes must have ended.
+    pub(super) fn go_on(&mut self) -> Result<bool> {
+        if was_signalled() || !self.sessions.iter().all(|session| session.has_last_model()) {
+            return Ok(false);
+        }
+        let (count, mut goes_on) = (self.sessions.len(), false);
+        self.run = None;
+        for number in 0..count {
+            let next = self.sessions[number].connection().map(|own| self.open(own, number, count));
+            if let Some(next) = next.transpose()?.flatten() {
+                (self.sessions[number], goes_on) = (next, true);
+            }
+        }
+        Ok(goes_on)
+    }
+}
+
+/// The connection to a script that has just started.
+fn connection(socket: Stream) -> Result<Connection> {
+    let first = std::env::var(TRAINING).map_or(Ok(1), |text| text.parse()).unwrap_or(0_u32);
+    ensure!(first > 0, crate::console::usage(format!("{TRAINING} must be a number from 1 on")));
+    Ok(Connection::new(socket.try_clone()?, socket, first - 1))
+}
 
 /// Starts `count` scripts, and does the work as soon as all are at their first step. Then waits for the scripts that need no node
 /// any more, and ends the others. Returns the first exit code that is not zero, and whether that is a script's. If stdout `is_reserved`, no
@@ -32,35 +82,33 @@ pub(crate) fn around(
     count: usize,
     is_reserved: bool,
     run: Option<&Manifest>,
-    work: impl FnOnce(&[Arc<Session>]) -> Result<u8>,
+    work: impl FnOnce(&mut Scripts<'_>) -> Result<u8>,
 ) -> Result<(u8, bool)> {
     let folder = process::new_folder()?;
-    let fixed = folder.path().join(FIXED_NAME);
+    let mut scripts = Scripts { run, fixed: folder.path().join(FIXED_NAME), ..Scripts::default() };
     if words == [PARENT] {
         refuse_if(count > 1, "`-- -` is one script; name its command for several nodes")?;
-        let session = open(process::parent()?, Some(&fixed), 1, run)?;
+        let session = scripts.open(connection(process::parent()?)?, 0, 1)?;
         let session = session.context("your script has ended before it has described its model")?;
-        return Ok((work(&[Arc::new(session)])?, false));
+        scripts.sessions.push(session);
+        return Ok((work(&mut scripts)?, false));
     }
     let processes =
         process::start(words, place, count, (cores() / count).max(1), is_reserved, folder.path())?;
-    let mut sessions = Vec::new();
+    scripts.are_restarted = super::restart::is_wanted();
     let mut reporters = Vec::new();
     let done = watch(&processes, folder.path(), &mut reporters).and_then(|()| {
         for (number, process) in processes.iter().enumerate() {
-            let fixed = (number == 0).then_some(&*fixed);
             let session =
-                process.connection()?.map(|socket| open(socket, fixed, count - number, run));
+                process.connection()?.map(|own| scripts.open(connection(own)?, number, count));
             match session.transpose()?.flatten() {
-                Some(mut session) => {
-                    session.is_restarted = super::restart::is_wanted();
-                    sessions.push(Arc::new(session));
-                }
+                Some(session) => scripts.sessions.push(session),
                 None => return without_step(process),
             }
         }
-        work(&sessions)
+        work(&mut scripts)
     });
+    let sessions = scripts.sessions;
     let is_free = |number: &usize| {
         processes[*number].code().is_some()
             || sessions.get(*number).is_some_and(|session| session.has_last_model())
@@ -84,39 +132,41 @@ pub(crate) fn around(
 
 /// What is true of the scripts' own models. The node's lines are about the nodes'.
 fn last_line(farewells: &[Option<Farewell>]) -> Option<String> {
-    let first = (*farewells.first()?)?;
-    let are_alike = farewells.len() > 1 && farewells.iter().all(|own| *own == Some(Farewell::Last));
+    let (first, count) = (farewells.first()?.as_ref()?, farewells.len());
+    let is_same = |own: &Farewell| (own.weights, &own.hash) == (first.weights, &first.hash);
+    let are_alike = count > 1 && farewells.iter().all(|own| own.as_ref().is_some_and(is_same));
     // The model of `local` has no data directory. A line before has named its file.
     let last = super::restart::started()
         .map_or("the agreed model's file has".into(), |directory| {
             format!("`{}` writes", command_for("export", &directory))
         });
-    Some(match first {
-        Farewell::Last if are_alike => {
-            format!("all {} scripts have ended with the run's last model", farewells.len())
+    let line = match first.weights {
+        Held::Last if are_alike => {
+            format!("all {count} scripts have ended with the run's last model")
         }
-        Farewell::Last => "your script has ended with the run's last model".into(),
-        Farewell::Agreed => format!(
+        Held::Last if count > 1 => {
+            "your script has ended with the run's last model, but not all others have".into()
+        }
+        Held::Last => "your script has ended with the run's last model".into(),
+        Held::Agreed => format!(
             "your script has ended with an agreed model, but not with the run's last one; {last} that"
         ),
-        Farewell::Loaded => format!(
-            "your script has ended with weights that it has loaded, such as its best checkpoint; {last} the run's last ones"
+        Held::Loaded => format!(
+            "your script has ended with weights that it has loaded or written, such as its best checkpoint{}; {last} the run's last ones",
+            match (count, are_alike) {
+                (1, _) => "",
+                (_, true) => ", and all others with the same",
+                (_, false) => ", and not all others with the same",
+            }
         ),
-        Farewell::Own => {
+        Held::Own => {
             format!("your script has ended with weights of its own; {last} the agreed ones")
         }
-    })
-}
-
-/// Opens the session of a script. The free memory must suffice for this number of `nodes`.
-fn open(
-    socket: Stream,
-    fixed: Option<&Path>,
-    nodes: usize,
-    run: Option<&Manifest>,
-) -> Result<Option<Session>> {
-    let is_old = |own: &_| run.is_some_and(|run| needs_old_tensors(run, own));
-    Session::open(socket.try_clone()?, socket, fixed, nodes, available(), is_old)
+        Held::Alone => {
+            "your script has had its last training alone, so no run has that model".into()
+        }
+    };
+    Some(if first.has_others { line + "; it has also trained another model alone" } else { line })
 }
 
 /// The exit code after a script that has taken no step.

@@ -19,8 +19,9 @@ use crate::cli::model::models::with_earlier_model;
 use crate::cli::runtime;
 use crate::cli::train::init::{InitArgs, admission, admitted, check_out, create};
 use crate::cli::train::invite::lifetime;
-use crate::cli::train::launch::{self, Launch};
+use crate::cli::train::launch::Launch;
 use crate::cli::train::options::Options;
+use crate::cli::train::scripts::Scripts;
 use crate::cli::train::share::contradiction::contradiction;
 use crate::cli::train::share::gather::Gathering;
 use crate::cli::train::share::invitation::{Invitation, exposure};
@@ -105,8 +106,8 @@ pub(crate) fn run(args: &ShareArgs) -> Result<u8> {
         }
     }
     let (script, run) = (&args.settings.inputs.script, old.as_ref().map(|plan| &plan.file.run));
-    super::with_scripts((script, None), 1, args.options.json, run, |sessions| {
-        share(&ShareArgs { settings: args.settings.with_session(sessions), ..args.clone() }, code)
+    super::with_scripts((script, None), 1, args.options.json, run, |scripts| {
+        share(args, code, scripts)
     })
 }
 
@@ -116,10 +117,12 @@ fn newest(args: &ShareArgs) -> Result<Launch> {
 }
 
 /// `code` is the hash of a new run's project.
-fn share(args: &ShareArgs, code: Option<String>) -> Result<u8> {
+fn share(args: &ShareArgs, code: Option<String>, scripts: &mut Scripts<'_>) -> Result<u8> {
+    let with_script =
+        || ShareArgs { settings: args.settings.with_session(&scripts.sessions), ..args.clone() };
     let (file, has_told) = match args.run.exists() {
-        true => (existing(args)?, false),
-        false => match make_run(args, code)? {
+        true => (existing(&with_script())?, false),
+        false => match make_run(&with_script(), code)? {
             Some(made) => made,
             None => return Ok(0),
         },
@@ -153,7 +156,8 @@ fn share(args: &ShareArgs, code: Option<String>) -> Result<u8> {
         invitation.has_relay = !plan.file.node.part.relays.is_empty();
         invitation.teller(args, &plan.directory)
     });
-    launch::run(plan, &Options { stay, ..args.options.clone() }, teller.transpose()?)
+    let (options, teller) = (Options { stay, ..args.options.clone() }, teller.transpose()?);
+    super::trainings::run(plan, &options, teller, scripts)
 }
 
 pub(crate) fn existing(args: &ShareArgs) -> Result<RunFile> {

@@ -90,6 +90,15 @@ impl ScriptLink for Link {
                 "the length of your script's loop cannot be read, so members may end at different times, and the model may forget the \
                  data of the first to end; make the run with --max-steps N, where N is the steps of the longest script"
             ),
+            News::NoDivergence => say!(
+                "note: your script's loss is as high with the earlier model, so its task has changed, and it has not diverged; it goes \
+                 on at its own learning rate"
+            ),
+            News::Conflict => say!(
+                "warning: your script's loss stays far higher with the agreed model than with its own weights. That is usual if members \
+                 have different classes. Otherwise it may do better alone; the likely causes are classes or tokens that members number \
+                 differently, or inputs that they scale differently"
+            ),
             News::Unfit(unfit, rounds) => warn_of(&unfit, rounds),
             News::NotDue => self.0.fail(
                 "your script sends a line that is not due; see program-protocols.md in the manual"

@@ -35,6 +35,10 @@ impl Peers {
     ) {
         let ours = protocol.manifest();
         let certified = protocol.certified();
+        if ours.key == theirs.key && ours.earlier_trainings != theirs.earlier_trainings {
+            // Its script is in another training. Each member moves on with its own script.
+            return self.dismiss(peer);
+        }
         if ours.succeeds(theirs, u64::MAX, Scheme::Ed25519).is_some() {
             // The peer is a member of the run that this one continues. It may fetch the base model.
             self.refused.entry(peer).or_insert_with(|| Instant::now() + LONG_FAREWELL);

@@ -128,6 +128,15 @@ impl Reports {
                  minibatches with a seed of their own. Keep the seed that splits off validation rows the same at all members",
                 names.label(member)
             )),
+            Event::OtherSeeds(member) if self.history.is_some() => {
+                static TOLD: std::sync::Once = std::sync::Once::new();
+                TOLD.call_once(|| say!(
+                    "note: {} has begun with other random numbers than your script, so their seeds differ. If both split the same \
+                     data at random, each validates on rows that the other trains on, and looks too good; split with a fixed seed",
+                    names.label(member)
+                ));
+            }
+            Event::OtherSeeds(_) => {}
             Event::CatchingUp { certified, target, from } => {
                 let peer = peer_of(*from).map(|peer| peer.to_string()).unwrap_or_default();
                 // Each answer brings a part. The user is told now and then.

@@ -26,8 +26,11 @@ pub struct Commitment {
     pub ratings: Ratings,
     /// How far its script is.
     pub progress: Option<Progress>,
-    /// See [`LoopReport::gain`](crate::sparse::job::LoopReport::gain). From protocol 22 on, it follows `progress` unless it is zero.
+    /// See [`LoopReport::gain`](crate::sparse::job::LoopReport::gain). From protocol 22 on, it follows `progress`, and so does `seeds`.
+    /// Zeros at the end are left out.
     pub gain: u8,
+    /// See [`LoopReport::seeds`](crate::sparse::job::LoopReport::seeds).
+    pub seeds: u16,
 }
 
 impl Commitment {
@@ -38,7 +41,7 @@ impl Commitment {
     pub(super) fn len_max(manifest: &Manifest) -> usize {
         Commitment::LEN
             + if manifest.has_progress() {
-                Progress::LEN + usize::from(manifest.ruleset().sparse.stated_gains)
+                Progress::LEN + 3 * usize::from(manifest.ruleset().sparse.stated_gains)
             } else {
                 0
             }
@@ -61,16 +64,25 @@ impl Commitment {
             .chain(self.minibatch.to_le_bytes())
             .chain(ratings)
             .chain(self.progress.iter().flat_map(Progress::bytes))
-            .chain(self.progress.and(Some(self.gain)).filter(|gain| *gain > 0))
+            .chain(self.progress.and(Some(self.gain)).filter(|gain| *gain > 0 || self.seeds > 0))
+            .chain(
+                self.progress
+                    .filter(|_| self.seeds > 0)
+                    .iter()
+                    .flat_map(|_| self.seeds.to_le_bytes()),
+            )
             .collect()
     }
 
     /// `None` if the bytes have another size.
     pub fn decode(bytes: &[u8]) -> Option<Commitment> {
         let (bytes, progress) = bytes.split_first_chunk::<{ Commitment::LEN }>()?;
-        let (progress, gain) = match progress.split_at_checked(Progress::LEN) {
-            Some((progress, &[gain])) => (progress, gain),
-            _ => (progress, 0),
+        let (progress, gain, seeds) = match progress.split_at_checked(Progress::LEN) {
+            Some((progress, &[gain])) => (progress, gain, 0),
+            Some((progress, &[gain, low, high])) => {
+                (progress, gain, u16::from_le_bytes([low, high]))
+            }
+            _ => (progress, 0, 0),
         };
         let progress =
             if progress.is_empty() { None } else { Some(Progress::from_bytes(progress)?) };
@@ -86,6 +98,7 @@ impl Commitment {
             ratings: Ratings(rest.last_chunk()?.map(u8::cast_signed)),
             progress,
             gain,
+            seeds,
         })
     }
 }

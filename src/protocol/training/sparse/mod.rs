@@ -71,15 +71,21 @@ pub(super) struct SparseTraining {
     has_warned: bool,
     /// Whether the user was told that another member has the same minibatches.
     has_twin: bool,
+    /// Whether the user was told that another member has other seeds.
+    has_other_seeds: bool,
 }
 
-/// Another member that has reported the same minibatch as this node in a certified height.
-fn twin(Context { run, deciding, .. }: Context<'_>, height: u64) -> Option<NodeId> {
+/// Another member whose commitment in a certified height has this relation to this node's own.
+fn member_with(
+    Context { run, deciding, .. }: Context<'_>,
+    height: u64,
+    relates: impl Fn(&Commitment, &Commitment) -> bool,
+) -> Option<NodeId> {
     let ledger = deciding.ledger(height)?;
-    let minibatch = |origin| Some(Commitment::of(ledger, origin)?.minibatch);
-    let own = minibatch(deciding.origin(&run.me)?).filter(|own| *own != 0)?;
+    let own = Commitment::of(ledger, deciding.origin(&run.me)?)?;
     let mut others = deciding.state().roster().ids().filter(|(_, id)| **id != run.me);
-    others.find(|(origin, _)| minibatch(*origin) == Some(own)).map(|(_, id)| *id)
+    let fits = |origin| Commitment::of(ledger, origin).is_some_and(|other| relates(&own, &other));
+    others.find(|(origin, _)| fits(*origin)).map(|(_, id)| *id)
 }
 
 impl SparseTraining {
@@ -111,7 +117,17 @@ impl SparseTraining {
         let rollback =
             state.guard().and_then(|guard| guard.last()).filter(|last| last.height == height);
         out.extend(rollback.map(|rollback| Output::Event(Event::RolledBack(rollback))));
-        if let Some(other) = twin(node, height).filter(|_| !self.has_twin) {
+        let differs = |own: &Commitment, other: &Commitment| {
+            own.seeds.min(other.seeds) > 0 && own.seeds != other.seeds
+        };
+        if let Some(other) = member_with(node, height, differs).filter(|_| !self.has_other_seeds) {
+            self.has_other_seeds = true;
+            out.push(Output::Event(Event::OtherSeeds(other)));
+        }
+        let is_twin = |own: &Commitment, other: &Commitment| {
+            own.minibatch != 0 && own.minibatch == other.minibatch
+        };
+        if let Some(other) = member_with(node, height, is_twin).filter(|_| !self.has_twin) {
             self.has_twin = true;
             out.push(Output::Event(Event::SameMinibatches(other)));
         }

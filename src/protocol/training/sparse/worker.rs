@@ -509,6 +509,7 @@ impl Worker {
                 ratings,
                 progress,
                 gain: own_loop.gain * u8::from(manifest.ruleset().sparse.stated_gains),
+                seeds: own_loop.seeds * u16::from(manifest.ruleset().sparse.stated_gains),
                 minibatch: own_loop.minibatch,
                 report: Report { loss, elapsed_s: elapsed_s as f32 },
             },

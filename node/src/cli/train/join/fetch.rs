@@ -123,7 +123,10 @@ pub(super) fn newest(plan: Launch, destination: &Destination) -> Result<Launch> 
     Launch::followed(directory)?.context("the run that this node follows was not saved")
 }
 
-async fn download_base(visit: &mut Visit, run: &Manifest) -> Result<Vec<u8>> {
+pub(in crate::cli::train) async fn download_base(
+    visit: &mut Visit,
+    run: &Manifest,
+) -> Result<Vec<u8>> {
     let file = visit.download(run, Part::Model, BASE_LEN_MAX).await?;
     file.context("the node that invites does not have the base model of its run")
 }

@@ -3,13 +3,14 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use anyhow::{Context, Result};
+use anyhow::{Context, Result, ensure};
 use rumormill::run::manifest::Founders;
 use rumormill_topology::Topology;
 
 use super::args::{Cast, LocalArgs, edge_shares, gradients, identity, runtime};
 use super::report::Summary;
 use super::{Results, tasks};
+use crate::cli::train::Scripts;
 use crate::config::fault::cast;
 use crate::config::gradient::GradientChoice;
 use crate::config::method::statement;
@@ -22,8 +23,39 @@ use crate::storage::identity::Identity;
 /// Maximum time for the nodes to certify the same rounds, after the last script has ended.
 const SETTLE_WAIT: Duration = Duration::from_secs(10);
 
-/// Runs the nodes of these scripts until the run ends, or all scripts have. Returns the exit code.
-pub(super) fn run(args: &LocalArgs, topology: &Topology, sessions: &[Arc<Session>]) -> Result<u8> {
+/// Makes a run of each training of these scripts. Returns the last exit code.
+pub(super) fn run(args: &LocalArgs, topology: &Topology, scripts: &mut Scripts<'_>) -> Result<u8> {
+    let mut code = run_training(args, topology, &scripts.sessions)?;
+    while scripts.go_on()? {
+        let sessions = &scripts.sessions;
+        let Err(reason) = check_alike(args, sessions) else {
+            code = run_training(args, topology, sessions)?;
+            continue;
+        };
+        let waiting = || sessions.iter().filter(|session| !session.has_last_model());
+        let number = waiting().map(|session| session.training + 1).max().unwrap_or(1);
+        say!("warning: each script has its training {number} alone: {reason:#}");
+        waiting().for_each(|session| session.dismiss());
+    }
+    Ok(code)
+}
+
+/// Checks that all scripts begin the same training, with one model.
+fn check_alike(args: &LocalArgs, sessions: &[Arc<Session>]) -> Result<()> {
+    let is_there =
+        |own: &Arc<Session>| own.training == sessions[0].training && !own.has_last_model();
+    ensure!(sessions.iter().all(is_there), "not all of them have begun it");
+    let founders = Founders::Minimum(sessions.len() as u16);
+    let settings = args.run.with_session(sessions);
+    let first = settings.prepare(founders, sessions.len(), 0, GradientChoice::Auto)?;
+    let mut others = sessions.iter().enumerate().skip(1);
+    others.try_for_each(|(number, own)| {
+        first.for_script(own).map(drop).context(format!("member {number}"))
+    })
+}
+
+/// Runs the nodes of these scripts until the run ends, or all scripts have left it. Returns the exit code.
+fn run_training(args: &LocalArgs, topology: &Topology, sessions: &[Arc<Session>]) -> Result<u8> {
     let mut run = args.run.with_session(sessions);
     run.no_overlap |= args.is_lockstep();
     let args = &LocalArgs { run, ..args.clone() };
@@ -43,18 +75,26 @@ pub(super) fn run(args: &LocalArgs, topology: &Topology, sessions: &[Arc<Session
         first.for_script(session).with_context(|| format!("member {number}"))
     });
     let others = others.collect::<Result<Vec<_>>>()?;
-    say!(
-        "{} scripts train {} ({parameters} parameters); the output and the files are those of the first\n{}",
-        sessions.len(),
-        manifest.data,
-        statement(&manifest)
-    );
+    let (count, model) = (sessions.len(), &manifest.data);
+    match manifest.earlier_trainings {
+        0 => say!(
+            "{count} scripts train {model} ({parameters} parameters); the output and the files are those of the first\n{}",
+            statement(&manifest)
+        ),
+        earlier => say!(
+            "training {} gets a new run: {count} scripts train {model} ({parameters} parameters), from the first one's weights",
+            earlier + 1
+        ),
+    }
     let (nodes, started) = (Cast { args, topology, shares, gradients, faults }, Instant::now());
     let prepared = [first].into_iter().chain(others).collect();
     let mut lines =
         runtime(topology)?.block_on(tasks(&nodes, &identities, prepared, Some(&results)))?;
     if let Some(failure) = sessions.iter().find_map(|session| session.failure()) {
         anyhow::bail!(failure);
+    }
+    if sessions[0].has_next() {
+        return Ok(0);
     }
     if sessions.iter().all(|session| session.has_last_model()) {
         // The end of all scripts is the end of the run.

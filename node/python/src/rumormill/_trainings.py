@@ -1,0 +1,166 @@
+"""Makes a run of each training of a script. The node stays the same, and so do its members and tickets."""
+
+import sys
+from collections.abc import Callable, Collection
+from contextlib import AbstractContextManager, nullcontext
+from typing import Any
+from weakref import WeakSet
+
+import torch
+
+from ._link import Alone, Link
+from ._member import Member
+from ._steps import open_calls
+from ._training import Training
+from ._watch import warn
+from ._weights import Weights
+
+# A run takes a second or two to begin. So after this number of short trainings in a row, the next ones begin alone.
+SHORT_MAX = 8
+# A training is short up to this number of steps. A longer one gets its run then.
+SHORT_STEPS = 100
+
+Optimizer = torch.optim.Optimizer
+
+
+class Run:
+    """The run of the script's present training, or of its last one."""
+
+    def __init__(self) -> None:
+        self._member: Member | None = None
+
+    @property
+    def number(self) -> int:
+        """This member's number, from 0."""
+        return self._member.number if self._member else 0
+
+    @property
+    def step(self) -> int:
+        """The steps of the run, with those of the present round."""
+        return self._member.step if self._member else 0
+
+    @property
+    def is_finished(self) -> bool:
+        """Whether the run has ended. From then on, steps leave the model as it is."""
+        return bool(self._member and self._member.is_finished)
+
+    def log(self, loss: Any = None, *, held_out: Any = None) -> None:
+        """Names the training loss, or one on held-out rows. The run is rolled back if either diverges.
+
+        A loop with a variable `loss` need not name that.
+        """
+        if self._member:
+            self._member.log(loss, held_out)
+
+    def agreed(self) -> AbstractContextManager[None]:
+        """Within this block, the model has the weights that all members agree on, as it has after `eval()`."""
+        return self._member.agreed() if self._member else nullcontext()
+
+
+class Trainings:
+    """`find` returns the weights that an optimizer trains, without those of some others, or None."""
+
+    def __init__(self, link: Link | None, find: Callable[[Optimizer, Collection[Any]], Weights | None]) -> None:
+        self.link, self.find, self.run = link, find, Run()
+        self.present: Training | None = None
+        # The optimizers of earlier trainings.
+        self.retired = WeakSet[Any]()
+        # The short trainings in a row, and those of which the node has not heard.
+        self.short, self.skipped = 0, 0
+        self.is_deferred, self.has_others = False, False
+        # Whether a call of `step` may be under way. An exception can have ended it.
+        self.is_in_step = False
+
+    @property
+    def member(self) -> Member | None:
+        return self.present.member if self.present else None
+
+    def begin(self, weights: Weights, is_within_loop: bool) -> None:
+        """Ends the present training, and waits for the run of the next one."""
+        self.end(has_next=True)
+        self.run._member = None
+        self.present = training = Training(weights)
+        self.is_deferred, skipped, self.skipped = False, self.skipped, 0
+        try:
+            training.member = Member(weights, training.writes, self.link, training.group, is_within_loop, skipped)
+        except Alone:
+            training.writes.begin()
+        self.run._member = training.member
+
+    def abandon(self) -> None:
+        """Leaves the present run without a last line, because the script has failed."""
+        if self.present and self.link:
+            self.link.close()
+        if member := self.member:
+            member.abandon()
+        self.present = None
+
+    def end(self, has_next: bool = False) -> None:
+        """Leaves the present run, without its last steps."""
+        if (training := self.present) is None:
+            return
+        with training.lock:
+            self.retired.update(training.called)
+            self.present, has_others, self.has_others = None, self.has_others, False
+            if training.member:
+                training.member.close(has_next=has_next, has_others=has_others)
+            elif self.link and not self.is_deferred:
+                self.link.say("farewell", weights="alone", next=has_next)
+
+    def before_step(self, optimizer: Optimizer) -> None:
+        training = self.present
+        is_inner = self.is_in_step and open_calls() > 1
+        if not is_inner and (training is None or training.is_ended_by(optimizer)):
+            self.follow(optimizer)
+        elif training and self.is_deferred and training.steps >= SHORT_STEPS and not is_inner:
+            self.short = 0
+            self.begin(self.find(optimizer, self.retired) or training.weights, is_within_loop=True)
+        if (training := self.present) is None or training.weights.is_dropped:
+            return
+        self.is_in_step = True
+        if not is_inner:
+            training.writes.before_step()
+        if training.member and not training.member.before_step(optimizer) and training.beside and not self.has_others:
+            self.has_others = warn(
+                "your script trains another model within the loop of the shared one, and that other model trains alone"
+            )
+
+    def after_step(self, optimizer: Optimizer, loss: Any) -> None:
+        if (training := self.present) is None or training.weights.is_dropped:
+            return
+        self.is_in_step = False
+        training.steps += 1
+        if training.member:
+            training.member.after_step(optimizer, loss)
+        else:
+            training.writes.note()
+
+    def follow(self, optimizer: Optimizer) -> None:
+        """Begins the training whose first step this is."""
+        before = self.present
+        is_back = optimizer in self.retired
+        retired = () if is_back else [*self.retired, *(before.called if before else ())]
+        short = self.short + 1 if before and before.steps < SHORT_STEPS else 0
+        defers = short >= SHORT_MAX and not is_back
+        # Finding the modules takes longer than a short training.
+        weights = Weights({}, [optimizer]) if defers else self.find(optimizer, retired)
+        if weights is None:
+            if before:
+                before.ignore(optimizer)
+            return
+        self.skipped, self.short = self.skipped + self.is_deferred, short
+        if defers:
+            self.defer(weights)
+        else:
+            self.begin(weights, is_within_loop=True)
+        assert self.present
+        self.present.is_ended_by(optimizer)
+
+    def defer(self, weights: Weights) -> None:
+        if not self.is_deferred and self.link:
+            print(
+                f"note: your script begins many short trainings, so each next one trains alone for {SHORT_STEPS} steps",
+                file=sys.stderr,
+            )
+        self.end(has_next=True)
+        self.present, self.is_deferred, self.run._member = Training(weights), True, None

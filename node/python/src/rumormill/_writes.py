@@ -1,0 +1,94 @@
+"""Notices what a script writes into its weights between two steps.
+
+PyTorch counts a tensor's writes, but not those through `data`. So a sample of the weights is also kept after each step.
+It stays on the device, and is read only when the script looks at its model or may have begun anew.
+"""
+
+import torch
+
+from ._tensors import local
+from ._weights import Weights
+
+# A sample has up to this number of tensors, and about this number of values of each.
+TENSORS, VALUES = 32, 64
+# A write is a reset if it moves the weights by this part of the way that they have come.
+RESET = 0.9
+
+
+class Writes:
+    def __init__(self, weights: Weights) -> None:
+        self.weights = weights
+        names = list(weights.trained)[weights.asleep :] or list(weights.trained)
+        # The last tensors are the ones that scripts reset most.
+        self.names = names[:: -(len(names) // TENSORS + 1)]
+        self.versions: list[int] = []
+        # Whether PyTorch has counted a write before the last step, too. Then writing is a part of the script's method.
+        self.is_habit = False
+        self.begin()
+
+    def begin(self) -> None:
+        """Notes the weights with which the training begins."""
+        self.first = self.last = self.stepped = self.before_last = self.sample()
+        self.versions = self.count()
+
+    def before_step(self) -> None:
+        self.is_habit = self.count() != self.versions
+
+    def note(self) -> None:
+        """Notes the weights after a step."""
+        self.before_last, self.last, self.versions = self.stepped, self.sample(), self.count()
+        self.stepped = self.last
+
+    def note_own(self) -> None:
+        """Notes the weights after this package has changed them."""
+        self.last = self.sample()
+
+    def is_counted(self) -> bool:
+        """Whether PyTorch has counted an unusual write. This does not wait for the device."""
+        return not self.is_habit and self.count() != self.versions
+
+    def is_load(self) -> bool:
+        """Whether it has counted one for most tensors, as after `load_state_dict`. Their values may be the same."""
+        written = sum(now != before for now, before in zip(self.count(), self.versions, strict=True))
+        return not self.is_habit and 2 * written > len(self.versions)
+
+    def has_any(self) -> bool:
+        """Whether the script has changed its weights."""
+        return distance(self.sample(), self.last) != 0 or (self.is_counted() and not self.is_load())
+
+    def is_replacement(self) -> bool:
+        """Whether it has moved them much further than the last step did."""
+        return not distance(self.sample(), self.last) <= 2 * distance(self.stepped, self.before_last)
+
+    def is_reset(self) -> bool:
+        """Whether it has given up about all that they have learned."""
+        jump = distance(self.sample(), self.last)
+        return jump != 0 and not jump < RESET * distance(self.last, self.first)
+
+    def count(self) -> list[int]:
+        return [value._version for value in self.weights.trained.values()]
+
+    def sample(self) -> list[torch.Tensor]:
+        """Some of the weights, as a tensor for each device and type."""
+        views: dict[object, list[torch.Tensor]] = {}
+        for name in self.names:
+            value = local(self.weights.trained[name].data)
+            if value.is_contiguous():
+                apart = value.numel() // VALUES | 1
+                view = value.as_strided((value.numel() // apart,), (apart,))
+            else:
+                view = value.as_strided((min(len(value), VALUES),), value.stride()[:1])
+            views.setdefault((value.device, value.dtype), []).append(view)
+        return [torch.cat(own) for own in views.values()]
+
+
+def distance(first: list[torch.Tensor], second: list[torch.Tensor]) -> float:
+    """Numbers that are not finite are far from all others."""
+    a, b = (
+        torch.cat([real(part.cpu()).double().nan_to_num(1e30, 1e30, -1e30) for part in own]) for own in (first, second)
+    )
+    return float(torch.dist(a, b)) if len(a) == len(b) else float("inf")
+
+
+def real(value: torch.Tensor) -> torch.Tensor:
+    return torch.view_as_real(value).flatten() if value.is_complex() else value

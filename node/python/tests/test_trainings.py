@@ -1,0 +1,171 @@
+"""The weights belong to the script: what it writes stays, and each of its trainings gets a run."""
+
+import os
+import sys
+from pathlib import Path
+
+import habits
+import pytest
+import rumormill
+import torch
+from safetensors.torch import load_file
+from test_command import LOOP, NODE, are_equal, end, start
+from test_habits import HABITS, NOISE, accuracy, alone, local, saved
+from test_together import ALONE
+
+ALL_AGREE = "all 2 scripts have ended with the run's last model"
+
+
+def friends(habit, creator=(), friend=(), flags=""):
+    """Returns the lines of both."""
+    maker = start(f"share {NODE} --data-dir a {flags}", *creator, *HABITS, habit, "0", ".")
+    try:
+        join = f"{maker.stdout.readline().removeprefix('rumormill')} {NODE} --data-dir b"
+        joined = end(start(join, *friend, *HABITS, habit, "1", "."))[1]
+        return end(maker)[1], joined
+    finally:
+        maker.kill()
+
+
+def test_an_average_that_is_swapped_in_is_saved_and_training_goes_on_from_the_live_weights():
+    local("swapped_average")
+    assert min(map(accuracy, saved())) > max(alone("swapped_average")) - NOISE
+
+
+@pytest.mark.parametrize("is_shown", [False, True])
+def test_weights_that_a_script_prunes_stay_zero(is_shown):
+    model = habits.make_model()
+    optimizer = torch.optim.SGD(model.parameters(), 0.1)
+    with rumormill.together(model, local_steps=50, **ALONE):
+        for _ in range(20):
+            habits.take_step(model, optimizer, *habits.draw(16))
+        own = model[2].weight.clone()
+        model.train(not is_shown)
+        model[2].weight.data[:24] = 0
+        assert not model.state_dict()["2.weight"][:24].any()
+        model.zero_grad()
+        optimizer.step()
+        assert not model[2].weight[:24].any() and torch.equal(model[2].weight[24:], own[24:])
+
+
+def test_weights_that_a_script_loads_last_outlast_the_block():
+    model, best = habits.make_model(), habits.make_model().state_dict()
+    optimizer = torch.optim.SGD(model.parameters(), 0.1)
+    with rumormill.together(model, **ALONE) as run:
+        while run.step != 30:
+            habits.take_step(model, optimizer, *habits.draw(16))
+        model.load_state_dict(best)
+    assert are_equal(model.state_dict(), best) and not are_equal(load_file("out/model.safetensors"), best)
+
+
+@pytest.mark.parametrize(("habit", "runs"), [("folds", 3), ("new_head", 2), ("search", 4), ("long_search", 9)])
+def test_each_training_gets_a_run_and_the_export_is_the_last_one(habit, runs):
+    err = local(habit)
+    assert err.count("gets a new run") == runs - 1 and err.splitlines()[-1] == ALL_AGREE and "warning" not in err
+    assert all(are_equal(own, load_file("out/model.safetensors")) for own in saved())
+
+
+@pytest.mark.parametrize(("habit", "flags"), [("folds", ""), ("search", "--admission invited --members 2")])
+def test_friends_go_from_run_to_run_with_one_ticket(habit, flags):
+    for err in friends(habit, flags=flags):
+        assert err.count("the run is at") == 1 and "trains alone" not in err
+    end(start("export --data-dir b"))
+    assert are_equal(saved()[1], load_file("model.safetensors")) and not Path("b/continued/continued").exists()
+    end(start("verify a"))
+
+
+def test_members_whose_models_differ_train_alone_and_meet_again():
+    err = local("unseeded_search")
+    assert "each script has its training 2 alone" in err and err.splitlines()[-1] == ALL_AGREE
+    creator, friend = friends("unseeded_search")
+    assert "begins with 1 of the 2 members" in creator and "training 2 of your script trains alone" in friend
+
+
+def test_a_reset_at_one_member_stays_and_does_not_reach_the_other():
+    err = local("reload")
+    assert "not all of them have begun it" in err and "but not all others have" in err.splitlines()[-1]
+    assert accuracy(saved()[0]) > max(alone("plain")) - NOISE > accuracy(saved()[1])
+
+
+def test_a_script_does_not_join_the_run_of_a_later_training():
+    command, script = f"share {NODE} --members 1 --data-dir a", [*HABITS, "new_head", "0", "."]
+    end(start(command, *script))
+    err = end(start(command, *script))[1]
+    assert "training 1 of your script trains alone" in err and "RUMORMILL_TRAINING=2" in err
+    assert "alone" not in end(start(command, *HABITS, "plain", "0", ".", RUMORMILL_TRAINING="2"))[1]
+    assert "must be a number" in end(start(command, *script, RUMORMILL_TRAINING="x"), 2)[1]
+
+
+def test_a_model_that_is_trained_within_the_loop_leaves_the_run_alone():
+    err = local("probed")
+    assert "new run" not in err and err.splitlines()[-1] == f"{ALL_AGREE}; it has also trained another model alone"
+
+
+def test_a_block_has_a_run_for_each_training():
+    model = habits.make_model()
+    with rumormill.together(model, **ALONE) as run:
+        habits.range_test(model, 0)
+    assert run.step == habits.STEPS and are_equal(model.state_dict(), load_file("out/model.safetensors"))
+
+
+def test_a_started_script_may_have_several_blocks():
+    source = f"""import sys; sys.path.append({str(Path(__file__).parent)!r})
+import habits, rumormill
+for _ in range(2):
+    with rumormill.together(model := habits.make_model()):
+        habits.fit(model, 40)
+    habits.fit(habits.make_model(), 5)
+"""
+    err = end(start("local --no-page", sys.executable, "-c", source))[1]
+    assert err.count("gets a new run") == 1 and err.splitlines()[-1] == ALL_AGREE
+
+
+@pytest.mark.parametrize("loop", ["for _ in range(50)", "while len(steps) - 50"])
+def test_a_model_that_the_script_drops_is_freed(loop):
+    source = f"""import sys; sys.path.append({str(Path(__file__).parent)!r})
+import gc, habits, torch, weakref
+model, steps = torch.nn.Sequential(torch.nn.BatchNorm1d(8), habits.make_model()), []
+model[1][0].requires_grad_(False)
+optimizer = torch.optim.AdamW(model.parameters())
+{loop}:
+    steps.append(habits.take_step(model, optimizer, *habits.draw(16)))
+held = [weakref.ref(own) for own in (optimizer, *model.modules(), *model.state_dict(keep_vars=True).values())]
+del model, optimizer
+gc.collect()
+print(sum(own() is not None for own in held))
+"""
+    assert end(start("local --no-page", sys.executable, "-c", source))[0] == "0\n"
+
+
+def test_the_last_line_compares_the_weights_themselves():
+    change = "if step == 119 and {member}: model[0].bias.data[3] += 1e-3"
+    assert "but not all others have" in end(start("local --no-page", *LOOP, "saved.pt", change))[1].splitlines()[-1]
+
+
+def test_members_whose_classes_have_other_numbers_are_told():
+    assert "far higher with the agreed model" in local("own_numbers")
+
+
+def test_all_members_are_told_of_other_seeds():
+    assert all("their seeds differ" in err for err in friends("plain"))
+
+
+def test_the_guard_sees_the_loss_of_a_closure():
+    assert "the run returns" in local("closure", "--local-steps 5")
+    assert accuracy(saved()[0]) > 0.8 > max(alone("closure"))
+
+
+def test_a_loss_that_rises_by_design_costs_no_learning_rate():
+    err = local("curriculum", "--local-steps 5")
+    assert "its task has changed" in err and err.count("the run returns") <= 2
+    assert accuracy(saved()[0]) > max(alone("curriculum")) - NOISE
+
+
+def test_only_the_first_member_writes_beside_the_project():
+    for folder in "out", "project":
+        os.mkdir(folder)
+    Path("out/log.txt").write_text("old ")
+    os.chdir("project")
+    write = "print(open('../out/log.txt').read(), {member}, file=open('../out/log.txt', 'a'))"
+    end(start("local --no-page", *LOOP, "saved.pt", write, "torch.save({member}, '../last.pt')", STEPS="1"))
+    assert Path("../out/log.txt").read_text() == "old old  0\n" and torch.load("../last.pt") == 0
