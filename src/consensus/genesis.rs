@@ -151,19 +151,23 @@ impl Gathering {
         present
     }
 
+    /// Lets the run wait for this number of founders, which is at least one.
+    pub fn await_founders(&mut self, count: usize) {
+        self.minimum = count.clamp(1, FOUNDERS_MAX);
+    }
+
     /// Number of founders that are needed.
     pub fn minimum(&self) -> usize {
         self.minimum
     }
 
     /// The founders, as soon as enough nodes are present: this node, which has the run's key, and the nodes that it
-    /// heard first. It may wait for more than the minimum: the `awaited` number.
-    pub fn found(&self, me: &NodeId, awaited: usize, now: Time) -> Option<Vec<NodeId>> {
+    /// heard first.
+    pub fn found(&self, me: &NodeId, now: Time) -> Option<Vec<NodeId>> {
         let present = self.present(now).into_iter().map(|node| node.id);
         let others = present.filter(|id| id != me);
-        let count = awaited.clamp(self.minimum, FOUNDERS_MAX.max(self.minimum));
-        let founders: Vec<NodeId> = std::iter::once(*me).chain(others).take(count).collect();
-        (founders.len() == count).then_some(founders)
+        let founders: Vec<NodeId> = std::iter::once(*me).chain(others).take(self.minimum).collect();
+        (founders.len() == self.minimum).then_some(founders)
     }
 }
 
@@ -185,12 +189,12 @@ mod tests {
             assert!(gathering.hear(other.present(now)[0].clone(), Scheme::Simulated, now));
             let expected = (1..30).contains(&time).then(|| vec![me, keys[2].id(), keys[0].id()]);
             if time < 30 {
-                assert_eq!(gathering.found(&me, 0, now), expected, "at {time} s");
+                assert_eq!(gathering.found(&me, now), expected, "at {time} s");
             }
         }
         let now = Time::from_millis(30_000);
         let expected = vec![me, keys[0].id(), keys[3].id()];
-        assert_eq!(gathering.found(&me, 0, now), Some(expected), "who was silent is gone");
+        assert_eq!(gathering.found(&me, now), Some(expected), "who was silent is gone");
     }
 
     #[test]

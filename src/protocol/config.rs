@@ -74,7 +74,7 @@ pub struct Config {
     pub unix_s: u64,
     /// The run's key, if this node has it. Then this node names the founders.
     pub run_key: Option<Keys>,
-    /// The number of founders for which a node with the run's key waits, beyond the manifest's, and until when.
+    /// In a run that needs only one founder: the number for which the node with its key waits, and until when.
     pub awaited: Option<(usize, Time)>,
     /// The founders, if this node knows them from the start.
     pub founding: Option<Founding>,

@@ -1,5 +1,6 @@
 """What GPUs, Macs and quantizers do differently. All of it is emulated on the CPU."""
 
+import re
 import sys
 from pathlib import Path
 
@@ -31,11 +32,11 @@ def test_a_frozen_tensor_may_differ_in_its_last_bits_and_a_true_difference_is_na
     maker = start(f"share {NODE} --data-dir a", *with_table(1, "a.py"))
     try:
         join = f"{maker.stdout.readline().removeprefix('rumormill')} {NODE} --data-dir b"
-        assert 'frozen tensor "table" has other numbers' in end(start(join, *with_table(1.01, "b.py")), 1)[1]
+        assert 'frozen tensor "table" has other numbers' in end(start(f"{join}2", *with_table(1.01, "b.py")), 1)[1]
         errs = [end(start(join, *with_table(1.0000002, "b.py")))[1], end(maker)[1]]
     finally:
         maker.kill()
-    assert not any("note:" in err for err in errs)
+    assert not re.findall(".*(?:seeds differ|instead of its own).*", "".join(errs))
 
 
 def test_the_parts_of_a_quantized_tensor_are_compared():

@@ -27,6 +27,12 @@ def friends(habit, creator=(), friend=(), flags=""):
         maker.kill()
 
 
+def written(source):
+    """The command of a script in a file. Only there can its loops be read."""
+    Path("train.py").write_text(source)
+    return [sys.executable, "train.py"]
+
+
 def test_an_average_that_is_swapped_in_is_saved_and_training_goes_on_from_the_live_weights():
     local("swapped_average")
     assert min(map(accuracy, saved())) > max(alone("swapped_average")) - NOISE
@@ -79,6 +85,7 @@ def test_members_whose_models_differ_train_alone_and_meet_again():
     assert "each script has its training 2 alone" in err and err.splitlines()[-1] == ALL_AGREE
     creator, friend = friends("unseeded_search")
     assert "begins with 1 of the 2 members" in creator and "training 2 of your script trains alone" in friend
+    assert "training 3 of your script joins" in friend and creator.count("begins with 1 of") == 1
 
 
 def test_a_reset_at_one_member_stays_and_does_not_reach_the_other():
@@ -101,6 +108,92 @@ def test_a_model_that_is_trained_within_the_loop_leaves_the_run_alone():
     assert "new run" not in err and err.splitlines()[-1] == f"{ALL_AGREE}; it has also trained another model alone"
 
 
+def fold_by_data(model, optimizer):
+    for _ in range(2):
+        for value in model.parameters():
+            value.data.normal_(0, 0.2)
+        for _ in range(30):
+            habits.take_step(model, optimizer, *habits.draw(16))
+
+
+def clamp_and_reset(model, optimizer):
+    for _ in range(2):
+        model.apply(lambda layer: getattr(layer, "reset_parameters", int)())
+        for _ in range(30):
+            habits.take_step(model, optimizer, *habits.draw(16))
+            with torch.no_grad():
+                for value in model.parameters():
+                    value.clamp_(-0.1, 0.1)
+
+
+def optimizer_per_epoch(model, _):
+    for _ in range(3):
+        optimizer = torch.optim.SGD(model.parameters(), 0.1)
+        for _ in range(30):
+            habits.take_step(model, optimizer, *habits.draw(16))
+        model.load_state_dict(dict(model.named_parameters()))
+
+
+def outside_parameter(model, _):
+    optimizer = torch.optim.SGD([*model.parameters(), torch.ones(1, requires_grad=True)], 0.1)
+    for _ in range(30):
+        habits.take_step(model, optimizer, *habits.draw(16))
+
+
+def two_within_one(model, _):
+    class Both(torch.optim.SGD):
+        def step(self):
+            for own in inner:
+                own.step()
+
+    inner = [torch.optim.SGD(own.parameters(), 0.1) for own in (model[:3], model[3:])]
+    optimizer = Both(model.parameters())
+    for _ in range(30):
+        habits.take_step(model, optimizer, *habits.draw(16))
+
+
+@pytest.mark.parametrize(
+    ("script", "trainings"),
+    [(fold_by_data, 2), (clamp_and_reset, 2), (optimizer_per_epoch, 1), (outside_parameter, 1), (two_within_one, 1)],
+)
+def test_only_a_reset_ends_the_training_of_one_model(script, trainings, capsys):
+    model = habits.make_model()
+    with rumormill.together(model, **ALONE):
+        script(model, torch.optim.SGD(model.parameters(), 0.1))
+    assert capsys.readouterr().err.count("gets a new run") == trainings - 1
+
+
+def test_a_generator_stays_in_the_run_when_its_critic_comes():
+    source = """import torch
+def step(model, optimizer):
+    optimizer.zero_grad(), model(torch.randn(4, 100)).square().mean().backward(), optimizer.step()
+maker = torch.nn.Linear(100, 100)
+makers = torch.optim.Adam(maker.parameters())
+for _ in range(30):
+    step(maker, makers)
+critic = torch.nn.Linear(100, 1)
+critics = torch.optim.Adam(critic.parameters())
+for _ in range(30):
+    step(critic, critics), step(maker, makers)
+"""
+    assert end(start("local --no-page --export out", *written(source)))[1].splitlines()[-1] == ALL_AGREE
+    assert {"maker.weight", "critic.weight"} < load_file("out/model.safetensors").keys()
+
+
+def test_the_last_steps_of_a_model_that_a_function_drops_are_sent():
+    source = """import itertools, torch
+def main():
+    model = torch.nn.Linear(100, 1, bias=False)
+    optimizer = torch.optim.SGD(torch.nn.init.zeros_(model.weight) is None or model.parameters(), 0.01)
+    for _ in itertools.repeat(0, 30):
+        model.weight.grad = -torch.ones(1, 100)
+        optimizer.step()
+main()
+"""
+    end(start("local --no-page --nodes 1 --local-steps 100 --group 1 --export out", *written(source)))
+    assert load_file("out/model.safetensors")["weight"].mean() == pytest.approx(0.3, rel=0.1)
+
+
 def test_a_block_has_a_run_for_each_training():
     model = habits.make_model()
     with rumormill.together(model, **ALONE) as run:
@@ -110,13 +203,13 @@ def test_a_block_has_a_run_for_each_training():
 
 def test_a_started_script_may_have_several_blocks():
     source = f"""import sys; sys.path.append({str(Path(__file__).parent)!r})
-import habits, rumormill
-for _ in range(2):
-    with rumormill.together(model := habits.make_model()):
-        habits.fit(model, 40)
+import contextlib, habits, rumormill
+for divisor in range(2):
+    with contextlib.suppress(ZeroDivisionError), rumormill.together(model := habits.make_model()):
+        habits.fit(model, 40), 1 / divisor
     habits.fit(habits.make_model(), 5)
 """
-    err = end(start("local --no-page", sys.executable, "-c", source))[1]
+    err = end(start("local --no-page", *written(source)))[1]
     assert err.count("gets a new run") == 1 and err.splitlines()[-1] == ALL_AGREE
 
 
@@ -134,7 +227,7 @@ del model, optimizer
 gc.collect()
 print(sum(own() is not None for own in held))
 """
-    assert end(start("local --no-page", sys.executable, "-c", source))[0] == "0\n"
+    assert end(start("local --no-page", *written(source)))[0] == "0\n"
 
 
 def test_the_last_line_compares_the_weights_themselves():
@@ -164,8 +257,34 @@ def test_a_loss_that_rises_by_design_costs_no_learning_rate():
 def test_only_the_first_member_writes_beside_the_project():
     for folder in "out", "project":
         os.mkdir(folder)
-    Path("out/log.txt").write_text("old ")
+    for name in "log.txt", "a", "b":
+        Path("out", name).write_text("old ")
     os.chdir("project")
     write = "print(open('../out/log.txt').read(), {member}, file=open('../out/log.txt', 'a'))"
-    end(start("local --no-page", *LOOP, "saved.pt", write, "torch.save({member}, '../last.pt')", STEPS="1"))
+    second = ["if {member}: open(os.path.realpath('../out/b'), 'w'); os.rename('../out/a', 'a')"]
+    end(start("local --no-page", *LOOP, "saved.pt", *second, write, "torch.save({member}, '../last.pt')", STEPS="1"))
+    assert [Path("../out", name).read_text() for name in "ab"] == ["old "] * 2
     assert Path("../out/log.txt").read_text() == "old old  0\n" and torch.load("../last.pt") == 0
+
+
+def test_a_friend_that_is_too_late_for_a_rehearsal_joins_the_real_training():
+    source = f"""import os, sys, time; sys.path.append({str(Path(__file__).parent)!r})
+import habits
+def await_file(name):
+    while not os.path.exists(name): time.sleep(0.05)
+is_friend = len(sys.argv) > 1
+if is_friend: open('fetched', 'w'), await_file('gone on')
+habits.fit(habits.make_model(), 10, lambda step: await_file('fetched'))
+def after(step):
+    open('joined' if is_friend else 'gone on', 'w')
+    if not os.path.exists('joined'): time.sleep(0.1)
+habits.fit(habits.make_model(), 1000, after)
+"""
+    maker = start(f"share {NODE} --members 1 --data-dir a", *written(source))
+    try:
+        join = f"{maker.stdout.readline().removeprefix('rumormill')} {NODE} --data-dir b"
+        err = end(start(join, sys.executable, "train.py", "friend"))[1]
+        end(maker)
+    finally:
+        maker.kill()
+    assert "training 1 of your script trains alone" in err and err.count("alone:") == 1 and "(you)" in err

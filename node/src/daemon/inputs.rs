@@ -88,7 +88,7 @@ impl Daemon {
     ) -> Result<(), DaemonError> {
         if self.presence.on_twin(&self.protocol, id, answer.as_deref())?
             || self.names.on_answer(id, answer.as_deref())
-            || self.peers.on_shown(id, answer.as_deref())
+            || self.peers.on_shown(&self.protocol, &mut self.network, peer, id, answer.as_deref())
             || self.peers.on_addresses(
                 &self.protocol,
                 &mut self.network,

@@ -23,3 +23,11 @@ pub(crate) struct Workplace {
     /// The virtual environment of its Python, if it has one.
     pub(crate) environment: Option<std::path::PathBuf>,
 }
+
+/// The variable with the file to which a script reports its trial by `doctor`.
+pub(crate) const TRIAL: &str = "RUMORMILL_TRIAL";
+
+/// Whether this node only serves such a trial. Then it leaves nothing behind.
+pub(crate) fn is_trial() -> bool {
+    std::env::var_os(TRIAL).is_some()
+}

@@ -58,6 +58,8 @@ pub struct Session {
     failure: Arc<OnceLock<String>>,
     /// Whether it needs the node no more: it has the last model, or has left.
     has_last_model: Arc<AtomicBool>,
+    /// Whether it takes part in a run, as soon as it has been told.
+    is_member: OnceLock<bool>,
     /// Set when its last line has come, or none will.
     farewell: Arc<OnceLock<Option<Farewell>>>,
     /// Whether it is started again after a crash.
@@ -133,6 +135,7 @@ impl Session {
             file,
             orders: Arc::new(Mutex::new(Some(to))),
             rest: Arc::default(),
+            is_member: OnceLock::new(),
             said: Mutex::new(Some(said)),
             failure: Arc::default(),
             has_last_model: Arc::default(),
@@ -174,6 +177,9 @@ impl Session {
 
     /// Sends an order. A script that has ended misses it.
     pub fn send(&self, order: Order) {
+        if !self.is_member.get_or_init(|| true) {
+            return;
+        }
         self.has_last_model.fetch_or(matches!(order, Order::Finish { .. }), Ordering::Relaxed);
         let mut line = serde_json::json!(order);
         if let Some(keys) = line.as_object_mut() {
@@ -188,15 +194,24 @@ impl Session {
     /// That reason, if the script cannot train alone.
     pub(crate) fn leave_alone(&self, reason: &anyhow::Error) -> Result<()> {
         ensure!(self.description.skipped.is_some(), "your script cannot take part: {reason:#}");
-        say!("warning: training {} of your script trains alone: {reason:#}", self.training + 1);
-        self.dismiss();
+        if self.is_member().is_none() {
+            say!("warning: training {} of your script trains alone: {reason:#}", self.training + 1);
+            self.dismiss();
+        }
         Ok(())
     }
 
-    /// Lets the script train alone.
+    /// Lets the script train alone, unless it has had an order.
     pub(crate) fn dismiss(&self) {
-        self.has_last_model.store(true, Ordering::Relaxed);
-        let _ = self.orders.lock().as_mut().map(|to| send(to, Opening::Alone));
+        if self.is_member.set(false).is_ok() {
+            self.has_last_model.store(true, Ordering::Relaxed);
+            let _ = self.orders.lock().as_mut().map(|to| send(to, Opening::Alone));
+        }
+    }
+
+    /// Whether it takes part in a run. `None` while it waits to be told.
+    pub(crate) fn is_member(&self) -> Option<bool> {
+        self.is_member.get().copied()
     }
 
     /// Waits for the end of this training. Returns the connection, if another one may follow.

@@ -20,10 +20,11 @@ impl Deciding {
             return;
         }
         let Some(key) = &run.config.run_key else { return };
-        let awaited = run.config.awaited.map_or(0, |(members, until)| {
-            if now < until { members } else { members.min(gathering.present(now).len()) }
-        });
-        if let Some(founders) = gathering.found(&run.me, awaited, now) {
+        if let Some((members, until)) = run.config.awaited {
+            let present = gathering.present(now).len();
+            gathering.await_founders(if now < until { members } else { members.min(present) });
+        }
+        if let Some(founders) = gathering.found(&run.me, now) {
             let founding = Founding::sign(&run.rules.id, key, founders);
             self.adopt_founders(run, founding, out);
         }

@@ -253,7 +253,7 @@ def run_hidden_file() -> None:
 if __name__ == "sitecustomize":
     sys.meta_path.insert(0, Finder())
     if "RUMORMILL_MIRROR" in os.environ:
-        sys.addaudithook(__import__("_rumormill_mirror").audit)
+        __import__("_rumormill_mirror").install()
     # The node warns if this file is missing.
     with suppress(KeyError, OSError):
         open(os.path.splitext(os.environ["RUMORMILL_SOCKET"])[0] + ".hooked", "w").close()

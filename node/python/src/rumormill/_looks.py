@@ -102,7 +102,10 @@ class Looks:
             now = whole(value).cpu()
             own, shown = own.to(now.dtype), shown.to(now.dtype)
             if place < parameters or is_load:
-                own = own if torch.equal(now, shown) else torch.where(now == shown, own, now)
+                if not torch.equal(now, shown):
+                    # A small write, such as a decay, also applies to the member's own steps.
+                    written = now if is_load else torch.where(now == 0, now, own + (now - shown))
+                    own = torch.where(now == shown, own, written)
             elif now.dtype == torch.int64:
                 # The next step's forward pass has counted its minibatch.
                 own = own + (now - shown)

@@ -193,7 +193,7 @@ class Member:
         self._node.set_timeout(wait_s)
         self._resume()
         self._report_undone()
-        keeps = self._weights.is_dropped or self._node.group.share(self._has_own_choice())
+        keeps = not self._weights.trained or self._node.group.share(self._has_own_choice())
         if keeps:
             self.note_end()
             self._looks.forget()
@@ -240,12 +240,18 @@ class Member:
         self._farewell = self._farewell or {"weights": self.holds(), "hash": self._weights.digest()}
 
     def drop_model(self) -> None:
-        """Lets go of all that keeps the model's tensors alive."""
+        """Lets go of all that keeps the model's tensors alive. Steps that are not sent yet stay in a copy."""
         self._resume()
         self.note_end()
+        has_steps = not self._given and self._node.group.ranks is None and not self._has_own_choice()
+        if has_steps:
+            self._looks.hide()
         self._looks.forget()
         self._watch.minibatch.close()
-        self._orthogonalizer.matrices, self._orthogonalizer.open, self._fragments.rounded = [], [], {}
+        self._orthogonalizer.matrices, self._orthogonalizer.open = [], []
+        self._weights.drop(keeps_copy=has_steps)
+        if has_steps:
+            self._writes.begin()
 
     def close(self, has_next: bool = False, has_others: bool = False) -> None:
         """Leaves the run, maybe for the next training. The script `has_others` if it has trained some models alone."""

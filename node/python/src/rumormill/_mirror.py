@@ -6,8 +6,10 @@ first writes through it. The command gives this file to Python as a module of it
 
 from __future__ import annotations
 
+import functools
 import os
 import shutil
+import sys
 import threading
 from contextlib import suppress
 from typing import Any
@@ -15,32 +17,59 @@ from typing import Any
 # As in `mirror.rs`: the files of a folder are copied up to these sizes, so that libraries in C may overwrite them.
 FILE_BYTES_MAX, CHECKPOINT_BYTES_MAX, ENTRIES_MAX = 16 << 20, 2 << 30, 500
 CHECKPOINTS = (".pt", ".safetensors", "ckpt", "checkpoint", "model")
-# The events that change a path, and which of their arguments that is.
-EVENTS = {"open": 0, "os.mkdir": 0, "os.remove": 0, "os.rmdir": 0, "os.rename": 1, "shutil.rmtree": 0}
+# The events that change paths, and how many of their first arguments these are.
+EVENTS = {"open": 1, "os.mkdir": 1, "os.remove": 1, "os.rmdir": 1, "os.rename": 2, "shutil.rmtree": 1}
+# All members use the same environment and downloads.
+SHARED = {".venv", "venv", ".git", ".cache", "__pycache__"}
 
-busy = threading.local()
+busy, realpath = threading.local(), os.path.realpath
+
+
+def install() -> None:
+    """A path that the script resolves must stay in the mirror, too."""
+
+    def resolve(path: Any, **keys: Any) -> Any:
+        resolved = realpath(path, **keys)
+        return os.path.abspath(path) if names_within(path) else resolved
+
+    os.path.realpath = resolve  # type: ignore[assignment]
+    sys.addaudithook(audit)
 
 
 def audit(event: str, args: tuple[Any, ...]) -> None:
     if event in EVENTS and (event != "open" or args[2] & (os.O_WRONLY | os.O_RDWR)):
-        make_own(args[EVENTS[event]])
+        for path in args[: EVENTS[event]]:
+            make_own(path)
+
+
+@functools.lru_cache(1)
+def root() -> str:
+    return realpath(os.environ["RUMORMILL_MIRROR"])
+
+
+def names_within(path: object) -> list[str]:
+    """The names that lead from the mirror's root to a path. There are none if it is not the member's own."""
+    with suppress(TypeError, ValueError):
+        names = os.path.relpath(os.path.abspath(path), root()).split(os.sep)  # type: ignore[call-overload]
+        return [] if names[0] == os.pardir or not SHARED.isdisjoint(names) else names
+    return []
 
 
 def make_own(path: object) -> None:
-    """Replaces the links that lead to this path, if it lies in the mirror."""
-    root = os.environ.get("RUMORMILL_MIRROR")
-    if not root or not isinstance(path, (str, os.PathLike)) or getattr(busy, "copies", False):  # noqa: UP038
+    """Replaces the links that lead to this path."""
+    if getattr(busy, "copies", False):
         return
-    busy.copies = True
+    busy.copies, place = True, root()
     try:
-        # Without the right to make links, the folder stays shared.
-        with suppress(OSError, ValueError):
-            place = os.path.realpath(root)
-            names = os.path.relpath(os.path.abspath(path), place).split(os.sep)
-            for name in [] if names[0] == os.pardir or any(own.startswith(".") for own in names[:-1]) else names:
-                place = os.path.join(place, name)
-                if (target := os.path.realpath(place)) != place and os.path.exists(target):
+        for name in names_within(path):
+            place = os.path.join(place, name)
+            if (target := realpath(place)) != place and os.path.exists(target):
+                try:
                     replace(place, target)
+                except OSError:
+                    # Another rank may have been faster. Without its developer mode, Windows makes no links.
+                    if realpath(place) != place and sys.platform != "win32":
+                        raise
     finally:
         busy.copies = False
 

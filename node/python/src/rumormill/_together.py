@@ -76,7 +76,7 @@ def together(
                 link = Link(node.connection, node.failure)
                 stack.callback(link.close)
             trainings = Trainings(link, find)
-        stack.callback(trainings.abandon)
+            stack.callback(trainings.abandon)
         trainings.begin(weights, is_within_loop=False)
         blocks.append(trainings)
         stack.callback(blocks.remove, trainings)

@@ -9,11 +9,14 @@ import threading
 import weakref
 from typing import Any
 
+import torch
+
 from ._command import Error
-from ._group import Group
+from ._group import Group, is_grouped
 from ._length import outermost_loop
 from ._member import Member
 from ._observe import frames_of_script
+from ._tensors import is_sharded
 from ._weights import Weights, optimized
 from ._writes import Writes
 
@@ -51,44 +54,46 @@ class Training:
     def owns(self, optimizer: Any) -> bool:
         return not self.weights.ids.isdisjoint(map(id, optimized(optimizer)))
 
-    def is_ended_by(self, optimizer: Any) -> bool:
-        """Whether this optimizer's next step belongs to another training. All ranks get the same answer."""
-        known = self.called.get(optimizer)
+    def is_ended_by(self, optimizer: Any, is_retired: bool) -> bool:
+        """Whether this optimizer's next step belongs to another training. A retired one was an earlier one's."""
+        known, has_arrived = self.called.get(optimizer), bool(self.member and self.member.has_arrived)
         if known and known[0] == len(optimizer.param_groups) and not self.weights.is_dropped:
-            has_arrived = bool(self.member and self.member.has_arrived)
-            is_due = known[1] not in self.beside and (has_arrived or self.writes.is_counted())
-            return self.group.share(self.weights.has_thawed or (is_due and self.has_begun_anew(has_arrived)))
-        place = tuple((frame.f_code, frame.f_lineno) for frame in frames_of_script())
-        is_ended = self.group.share(self.is_ended_by_new(optimizer, place))
-        if not is_ended:
-            self.called[optimizer] = len(optimizer.param_groups), place
-            self.stepped.update(map(id, optimized(optimizer)))
-        return is_ended
-
-    def ignore(self, optimizer: Any) -> None:
-        """Notes that this optimizer trains a model which is never shared."""
-        self.called[optimizer] = len(optimizer.param_groups), None
-        self.beside.add(None)
-
-    def is_ended_by_new(self, optimizer: Any, place: object) -> bool:
-        has_arrived = bool(self.member and self.member.has_arrived)
+            if known[1] in self.beside:
+                return False
+            is_due = has_arrived or self.writes.is_likely()
+            return self.group.share(self.weights.has_thawed or (is_due and self.has_begun_anew(has_arrived, False)))
+        place = present_place()
         if self.owns(optimizer):
             trained = {id(value) for value in optimized(optimizer) if value.requires_grad and value.numel()}
             takes_over = not self.stepped.isdisjoint(trained)
-            return not trained <= self.weights.ids or self.has_begun_anew(takes_over or has_arrived)
-        if (
-            place not in self.beside
-            and not has_arrived
-            and outermost_loop() == self.loop
-            and self.steps_elsewhere(place)
-        ):
-            self.beside.add(place)
-        return place not in self.beside or self.weights.is_dropped
+            is_ended = self.group.share(self.weights.lacks(trained) or self.has_begun_anew(has_arrived, takes_over))
+        else:
+            is_ended = is_retired or not self.is_beside(optimizer, place, has_arrived)
+        if not is_ended:
+            self.note(optimizer, place)
+        return is_ended
 
-    def has_begun_anew(self, is_new_loop: bool) -> bool:
-        if is_new_loop and self.writes.is_load():
+    def note(self, optimizer: Any, place: object) -> None:
+        """Notes that these lines call this optimizer. It is `beside` unless it trains this model."""
+        self.called[optimizer] = len(optimizer.param_groups), place if self.owns(optimizer) else (None, place)
+        self.stepped.update(map(id, optimized(optimizer)))
+        if not self.owns(optimizer):
+            self.beside.add((None, place))
+
+    def has_begun_anew(self, has_arrived: bool, is_new_optimizer: bool) -> bool:
+        writes = self.writes
+        if writes.is_load() and (has_arrived or (is_new_optimizer and writes.has_moved())):
             return True
-        return (is_new_loop or self.steps >= RESET_STEPS) and self.writes.is_reset()
+        return (has_arrived or is_new_optimizer or self.steps >= RESET_STEPS) and writes.is_reset()
+
+    def is_beside(self, optimizer: Any, place: object, has_arrived: bool) -> bool:
+        """Whether the optimizer of another model takes its steps while this training goes on."""
+        if self.group.ranks is not None and not is_at_all_ranks(optimizer):
+            return True
+        if self.weights.is_dropped:
+            return False
+        is_within = not has_arrived and outermost_loop() == self.loop
+        return (None, place) in self.beside or (is_within and self.steps_elsewhere(place))
 
     def steps_elsewhere(self, place: object) -> bool:
         """Whether the script still has an optimizer of this training that it calls from other lines."""
@@ -112,6 +117,20 @@ class Training:
             try:
                 if self.member:
                     self.member.drop_model()
-                self.weights.drop()
+                else:
+                    self.weights.drop(keeps_copy=False)
             finally:
                 self.lock.release()
+
+
+def present_place() -> object:
+    """The lines that have led to this call."""
+    return tuple((frame.f_code, frame.f_lineno) for frame in frames_of_script())
+
+
+def is_at_all_ranks(optimizer: Any) -> bool:
+    """A model that only one rank trains must not make that rank wait for the others."""
+    own = optimized(optimizer)
+    wrappers = (thing for thing in gc.get_objects() if type(thing) is torch.nn.parallel.DistributedDataParallel)
+    wrapped = (id(value) for wrapper in wrappers for value in wrapper.parameters())
+    return is_grouped() and (any(map(is_sharded, own)) or not set(map(id, own)).isdisjoint(wrapped))

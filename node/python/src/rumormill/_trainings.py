@@ -11,7 +11,7 @@ import torch
 from ._link import Alone, Link
 from ._member import Member
 from ._steps import open_calls
-from ._training import Training
+from ._training import Training, present_place
 from ._watch import warn
 from ._weights import Weights
 
@@ -68,8 +68,8 @@ class Trainings:
         # The short trainings in a row, and those of which the node has not heard.
         self.short, self.skipped = 0, 0
         self.is_deferred, self.has_others = False, False
-        # Whether a call of `step` may be under way. An exception can have ended it.
-        self.is_in_step = False
+        # The calls of `step` that are under way, one within the other.
+        self.depth = 0
 
     @property
     def member(self) -> Member | None:
@@ -109,15 +109,16 @@ class Trainings:
 
     def before_step(self, optimizer: Optimizer) -> None:
         training = self.present
-        is_inner = self.is_in_step and open_calls() > 1
-        if not is_inner and (training is None or training.is_ended_by(optimizer)):
+        # An exception may have ended the calls that seem to be open.
+        self.depth = max(open_calls(), 1) if self.depth else 1
+        is_inner = self.depth > 1
+        if not is_inner and (training is None or training.is_ended_by(optimizer, optimizer in self.retired)):
             self.follow(optimizer)
         elif training and self.is_deferred and training.steps >= SHORT_STEPS and not is_inner:
             self.short = 0
-            self.begin(self.find(optimizer, self.retired) or training.weights, is_within_loop=True)
+            self.enter(optimizer, self.find(optimizer, self.retired) or training.weights, defers=False)
         if (training := self.present) is None or training.weights.is_dropped:
             return
-        self.is_in_step = True
         if not is_inner:
             training.writes.before_step()
         if training.member and not training.member.before_step(optimizer) and training.beside and not self.has_others:
@@ -126,35 +127,41 @@ class Trainings:
             )
 
     def after_step(self, optimizer: Optimizer, loss: Any) -> None:
+        self.depth = max(self.depth - 1, 0)
         if (training := self.present) is None or training.weights.is_dropped:
             return
-        self.is_in_step = False
-        training.steps += 1
+        training.steps += not self.depth
         if training.member:
             training.member.after_step(optimizer, loss)
-        else:
+        elif not self.depth:
             training.writes.note()
 
     def follow(self, optimizer: Optimizer) -> None:
         """Begins the training whose first step this is."""
         before = self.present
         is_back = optimizer in self.retired
-        retired = () if is_back else [*self.retired, *(before.called if before else ())]
+        # If this optimizer stays, so do the others of its training, as those of a GAN.
+        given_up = [] if not before or optimizer in before.called else list(before.called)
+        retired = () if is_back else [*self.retired, *given_up]
         short = self.short + 1 if before and before.steps < SHORT_STEPS else 0
         defers = short >= SHORT_MAX and not is_back
         # Finding the modules takes longer than a short training.
         weights = Weights({}, [optimizer]) if defers else self.find(optimizer, retired)
         if weights is None:
             if before:
-                before.ignore(optimizer)
+                before.note(optimizer, present_place())
             return
         self.skipped, self.short = self.skipped + self.is_deferred, short
+        self.enter(optimizer, weights, defers)
+
+    def enter(self, optimizer: Optimizer, weights: Weights, defers: bool) -> None:
         if defers:
             self.defer(weights)
         else:
             self.begin(weights, is_within_loop=True)
         assert self.present
-        self.present.is_ended_by(optimizer)
+        self.present.note(optimizer, present_place())
+        self.retired.difference_update([optimizer, *weights.optimizers.values()])
 
     def defer(self, weights: Weights) -> None:
         if not self.is_deferred and self.link:

@@ -40,7 +40,7 @@ class Trial:
     def after_step(self, trainings: Trainings, optimizer: Any, loss: Any) -> None:
         with self.timing(trainings):
             trainings.after_step(optimizer, loss)
-        if not (training := trainings.present) or trainings.is_in_step:
+        if not (training := trainings.present) or trainings.depth:
             return
         # The first step waits for the run to begin.
         self.steps, self.began = self.steps + (self.began is not None), self.began or time.perf_counter()

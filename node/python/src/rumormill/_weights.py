@@ -48,6 +48,7 @@ class Weights:
         self.is_compiled = any("_orig_mod" in name for own in modules.values() for name, _ in own.named_modules())
         # Whether the script has dropped the model, and whether it trains a tensor that is fixed.
         self.is_inspected, self.is_dropped, self.has_thawed = False, False, False
+        self.are_all, self.last_frozen = are_all, 0
         self.classify(are_all)
 
     def classify(self, are_all: bool = False, is_of_protocol_20: bool = False) -> None:
@@ -151,11 +152,19 @@ class Weights:
         self.held.update(map(id, parameters))
         return frozenset(self.ids.intersection(map(id, parameters)))
 
+    def lacks(self, ids: set[int]) -> bool:
+        """Whether some of these parameters are not shared, but would be if the model were found anew."""
+        unknown = ids - self.ids
+        own = (id(value) for module in self.modules.values() for value in module.parameters())
+        return bool(unknown) and (self.are_all or not unknown.isdisjoint(own))
+
     def is_trained(self, value: torch.Tensor) -> bool:
         return value.requires_grad and id(value) in self.held
 
     def frozen(self) -> int:
         """The number of parameters before the first one that the script trains."""
+        if self.is_dropped:
+            return self.last_frozen
         places = (place for place, value in enumerate(self.dormant.values()) if self.is_trained(value))
         return self.starts[next(places, len(self.dormant))]
 
@@ -164,9 +173,13 @@ class Weights:
         self.samples |= {name: _fixed.sample(value) for name, value in self.dormant.items()}
         self.fixed = WeakValueDictionary(self.fixed)
 
-    def drop(self) -> None:
-        """Lets go of all tensors."""
-        self.is_dropped, self.trained, self.dormant, self.fixed, self.holders, self.ids = True, {}, {}, {}, {}, set()
+    def drop(self, keeps_copy: bool) -> None:
+        """Lets go of all tensors. A copy on the CPU may stand in for the shared ones."""
+        pairs = zip(self.names, self.shared(), strict=True) if keeps_copy else ()
+        copies, self.last_frozen = {name: value.cpu() for name, value in pairs}, self.frozen()
+        self.trained = {name: value for name, value in copies.items() if name in self.trained}
+        self.holders = {self.buffers[name]: (copies, name) for name in copies if name in self.buffers}
+        self.is_dropped, self.dormant, self.fixed, self.ids = True, {}, {}, set()
 
     def thaw(self, frozen: int) -> None:
         """Notes how many parameters the run does not train yet."""

@@ -4,6 +4,8 @@ PyTorch counts a tensor's writes, but not those through `data`. So a sample of t
 It stays on the device, and is read only when the script looks at its model or may have begun anew.
 """
 
+import operator
+
 import torch
 
 from ._tensors import local
@@ -22,8 +24,8 @@ class Writes:
         # The last tensors are the ones that scripts reset most.
         self.names = names[:: -(len(names) // TENSORS + 1)]
         self.versions: list[int] = []
-        # Whether PyTorch has counted a write before the last step, too. Then writing is a part of the script's method.
-        self.is_habit = False
+        # The writes that PyTorch has counted before the last step. The same ones again are its method.
+        self.habit: list[int] = []
         self.begin()
 
     def begin(self) -> None:
@@ -32,7 +34,7 @@ class Writes:
         self.versions = self.count()
 
     def before_step(self) -> None:
-        self.is_habit = self.count() != self.versions
+        self.habit = self.written()
 
     def note(self) -> None:
         """Notes the weights after a step."""
@@ -45,25 +47,39 @@ class Writes:
 
     def is_counted(self) -> bool:
         """Whether PyTorch has counted an unusual write. This does not wait for the device."""
-        return not self.is_habit and self.count() != self.versions
+        return (written := self.written()) != self.habit and any(written)
+
+    def is_likely(self) -> bool:
+        """Whether there is a sign of a write that costs no wait. On a CPU, that is also one through `data`."""
+        if self.is_counted():
+            return True
+        view = self.view(self.names[0])
+        return view.is_cpu and self.last[0].is_cpu and not torch.equal(view, self.last[0][: len(view)])
 
     def is_load(self) -> bool:
         """Whether it has counted one for most tensors, as after `load_state_dict`. Their values may be the same."""
-        written = sum(now != before for now, before in zip(self.count(), self.versions, strict=True))
-        return not self.is_habit and 2 * written > len(self.versions)
+        return self.is_counted() and 2 * self.written().count(0) < len(self.versions)
+
+    def has_moved(self) -> bool:
+        return distance(self.sample(), self.last) != 0
 
     def has_any(self) -> bool:
         """Whether the script has changed its weights."""
-        return distance(self.sample(), self.last) != 0 or (self.is_counted() and not self.is_load())
+        return self.has_moved() or (self.is_counted() and not self.is_load())
 
     def is_replacement(self) -> bool:
-        """Whether it has moved them much further than the last step did."""
-        return not distance(self.sample(), self.last) <= 2 * distance(self.stepped, self.before_last)
+        """Whether it has moved them much further than the last step did, or has loaded others."""
+        step = 0 if self.is_load() else distance(self.stepped, self.before_last)
+        return distance(self.sample(), self.last) > 2 * step
 
     def is_reset(self) -> bool:
         """Whether it has given up about all that they have learned."""
         jump = distance(self.sample(), self.last)
         return jump != 0 and not jump < RESET * distance(self.last, self.first)
+
+    def written(self) -> list[int]:
+        """How often PyTorch has seen a write into each tensor since the last step."""
+        return list(map(operator.sub, self.count(), self.versions))
 
     def count(self) -> list[int]:
         return [value._version for value in self.weights.trained.values()]
@@ -71,15 +87,16 @@ class Writes:
     def sample(self) -> list[torch.Tensor]:
         """Some of the weights, as a tensor for each device and type."""
         views: dict[object, list[torch.Tensor]] = {}
-        for name in self.names:
-            value = local(self.weights.trained[name].data)
-            if value.is_contiguous():
-                apart = value.numel() // VALUES | 1
-                view = value.as_strided((value.numel() // apart,), (apart,))
-            else:
-                view = value.as_strided((min(len(value), VALUES),), value.stride()[:1])
-            views.setdefault((value.device, value.dtype), []).append(view)
+        for view in map(self.view, self.names):
+            views.setdefault((view.device, view.dtype), []).append(view)
         return [torch.cat(own) for own in views.values()]
+
+    def view(self, name: str) -> torch.Tensor:
+        value = local(self.weights.trained[name].data)
+        if not value.is_contiguous():
+            return value.as_strided((min(len(value), VALUES),), value.stride()[:1])
+        apart = value.numel() // VALUES | 1
+        return value.as_strided((value.numel() // apart,), (apart,))
 
 
 def distance(first: list[torch.Tensor], second: list[torch.Tensor]) -> float:

@@ -43,6 +43,7 @@ use crate::daemon::report::summary::NodeSummary;
 use crate::daemon::report::view::Measure;
 use crate::daemon::setup::{Ending, NodeEnd, Setup};
 use crate::daemon::sync::Checkpoints;
+use crate::script::Session;
 use crate::storage::file::{make_private, newest, remove_parts, write_atomically};
 use crate::storage::identity::{DirectoryLock, Identity, node_of};
 use crate::storage::run_key::RunKey;
@@ -65,6 +66,8 @@ pub(crate) struct Launch {
     pub ticket: Option<TicketLine>,
     /// Whether other nodes may fetch the data files.
     pub shares_data: bool,
+    /// Whether this process has just made the data directory, so that the node cannot have signed anything in the run.
+    pub is_new: bool,
     /// See [`Config::awaited`].
     pub awaited: Option<(usize, Time)>,
 }
@@ -107,6 +110,7 @@ impl Launch {
             base: None,
             ticket: None,
             shares_data: false,
+            is_new: false,
             awaited: None,
         }
     }
@@ -169,7 +173,7 @@ async fn start(
     remove_parts(&directory);
     // A key that is older than its log may have signed more than the log says.
     // The key of a local run's process is as new as its log.
-    let distrust_log = Identity::exists(&directory) && !args.with_parent;
+    let distrust_log = Identity::exists(&directory) && !args.with_parent && !plan.is_new;
     let identity = Identity::load_or_create(&directory)?;
     let prepared = prepare(&mut plan)?;
     let keeper = Keeper {
@@ -190,7 +194,7 @@ async fn start(
     let (daemon, handle) =
         Daemon::new(Setup { on_model: Some(on_model), distrust_log, timeout, ..setup })?;
     // Of the processes of a local run, the first one names the model. A trial of `doctor` keeps none.
-    let is_named = args.index == 0 && std::env::var_os("RUMORMILL_TRIAL").is_none();
+    let is_named = args.index == 0 && !crate::script::is_trial();
     folder.get_or_init(|| is_named.then(|| keeper.folder_of_node(&directory)).flatten());
     super::restart::note_start(&directory);
     let ended_file = directory.join(super::save::ENDED_FILE);
@@ -219,7 +223,10 @@ async fn start(
         );
     }
     let members = outcome.status_report.status.members;
-    if plan.file.node.inputs.session.as_ref().is_some_and(|session| session.has_next()) {
+    let is_passing = |own: &Arc<Session>| own.has_next() || own.is_member() == Some(false);
+    if plan.file.node.inputs.session.as_ref().is_some_and(is_passing)
+        && outcome.status_report.status.differing.is_empty()
+    {
         return Ok(Some(End { code: 0, members }));
     }
     outcome.status_report.line.accuracy_alone = alone.try_recv().ok();
@@ -389,7 +396,9 @@ fn open_controls(directory: &Path, args: &Options, handle: &Handle) -> impl Size
             let _ = std::io::copy(&mut std::io::stdin(), &mut std::io::sink());
             handle.stop();
         });
-    } else if let Err(error) = resume::note(directory) {
+    } else if !crate::script::is_trial()
+        && let Err(error) = resume::note(directory)
+    {
         tracing::warn!("`rumormill resume` will not know this command: {error:#}");
     }
     (socket, listed)

@@ -8,9 +8,10 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, anyhow, bail, ensure};
+use rumormill::base::id::Height;
 use rumormill::base::keys::Keys;
 use rumormill::base::time::Time;
-use rumormill::protocol::message::{Request, Response};
+use rumormill::protocol::message::{Part, Request, Response};
 use rumormill::run::continuation::Continuation;
 use rumormill::run::manifest::{Founders, Manifest};
 
@@ -26,6 +27,7 @@ use crate::cli::runtime;
 use crate::config::script::{check_sizes, next_manifest, own_base};
 use crate::console::span;
 use crate::daemon::report::api::Handle;
+use crate::daemon::sync::download::path_of;
 use crate::script::Session;
 use crate::storage::checkpoint::write_base;
 use crate::storage::file::{NEXT, oldest, write_atomically};
@@ -45,12 +47,18 @@ const FURTHER_ABSENCE: Duration = Duration::from_secs(2);
 /// Time between two questions to a node.
 const PAUSE: Duration = Duration::from_millis(250);
 
+/// A member that waits for its first run asks at this interval whether the creator has gone on.
+const LONG_PAUSE: Duration = Duration::from_secs(5);
+
+/// No later training undoes this exit code. A trial of a search may well diverge.
+const TWO_HISTORIES: u8 = 3;
+
 /// What a member knows of its script's last training.
 #[derive(Default)]
 struct Last {
     took: Duration,
-    /// The number of members that trained in the last run.
-    members: usize,
+    /// The number of members in each of the last two runs. One that has missed a single run is awaited again.
+    members: [usize; 2],
     was_creator_away: bool,
 }
 
@@ -71,9 +79,13 @@ pub(super) fn run(
         let began = Instant::now();
         match found {
             Ok(()) => {
-                let started = on_started.take().or_else(|| last.watch_founding(&plan));
-                let end = launch::run(plan.clone(), options, started)?;
-                (code, last.members, plan.base) = (end.code, end.members, None);
+                let (first, watch) = (on_started.take(), last.watch(&plan, options, &session));
+                let started: OnStarted = Box::new(|handle: Handle| {
+                    first.into_iter().chain(watch).for_each(|own| own(handle.clone()));
+                });
+                let end = launch::run(plan.clone(), options, Some(started))?;
+                code = if code == TWO_HISTORIES { code } else { end.code };
+                (last.members, plan.base) = ([last.members[1], end.members], None);
             }
             Err(reason) => session.leave_alone(&reason)?,
         }
@@ -120,23 +132,21 @@ impl Last {
         };
         next.check()?;
         enter(plan, &next, |path| write_base(path, &next, &base).map(drop))?;
-        let wait = FOUNDING_WAIT.max(self.took.mul_f64(FOUNDING_SHARE));
-        plan.awaited = Some((self.members, Time::from_secs_f64(wait.as_secs_f64())));
+        plan.awaited = Some((
+            self.members[0].max(self.members[1]),
+            Time::from_secs_f64(self.founding_wait().as_secs_f64()),
+        ));
         say!("training {} of your script gets a new run, from its weights", session.training + 1);
         Ok(())
     }
 
     /// Follows the creator, as soon as its script has begun the same training.
     fn await_run(&mut self, plan: &mut Launch, options: &Options, session: &Session) -> Result<()> {
-        let ticket = plan
-            .ticket
-            .clone()
-            .map_or_else(|| saved_ticket(&plan.directory), |own| Ok(Some(own)))?;
-        let addresses = ticket.as_ref().map_or(&options.peer, |own| &own.addresses).clone();
-        ensure!(!addresses.is_empty(), "this node has no ticket with which to ask for its run");
+        let creator = creator(plan, options)
+            .context("this node has no ticket with which to ask for its run")?;
         let runtime = runtime()?;
         let _within = runtime.enter();
-        let mut visit = Destination { ticket, addresses }.visit()?;
+        let mut visit = creator.visit()?;
         visit.patience = if self.was_creator_away { FURTHER_ABSENCE } else { ABSENCE };
         visit.is_quiet = true;
         let (began, wait, mut has_told) = (Instant::now(), CREATOR_WAIT.max(self.took), false);
@@ -176,29 +186,98 @@ impl Last {
         Ok(())
     }
 
-    /// Tells the creator if its next run begins without some members.
-    fn watch_founding(&self, plan: &Launch) -> Option<OnStarted> {
-        let (awaited, _) = plan.awaited?;
-        let watch = move |handle: Handle| async move {
-            while let Some(report) = handle.status_report().await {
-                match report.status.members {
-                    0 => tokio::time::sleep(PAUSE).await,
-                    members if members < awaited => {
-                        return say!(
-                            "warning: this run begins with {members} of the {awaited} members. The other scripts are late, have \
-                             ended, or have another model; late ones can still join"
-                        );
-                    }
-                    _ => return,
-                }
+    fn founding_wait(&self) -> Duration {
+        FOUNDING_WAIT.max(self.took.mul_f64(FOUNDING_SHARE))
+    }
+
+    /// Watches how a run begins.
+    fn watch(&self, plan: &Launch, options: &Options, session: &Arc<Session>) -> Option<OnStarted> {
+        let (session, wait, run) =
+            (Arc::clone(session), 2 * self.founding_wait(), plan.file.run.clone());
+        Some(match plan.awaited {
+            Some((members, _)) => {
+                Box::new(move |own| drop(tokio::spawn(tell_of_missing(own, members))))
             }
-        };
-        Some(Box::new(move |handle| drop(tokio::spawn(watch(handle)))))
+            None if plan.is_new => {
+                Box::new(move |own| drop(tokio::spawn(give_up_if_stuck(own, session, wait))))
+            }
+            None => {
+                let creator = creator(plan, options).filter(|_| run.ruleset().runs_per_training)?;
+                Box::new(|own| drop(tokio::spawn(give_up_if_passed(own, session, creator, run))))
+            }
+        })
+    }
+}
+
+/// The node that has invited this one.
+fn creator(plan: &Launch, options: &Options) -> Option<Destination> {
+    let ticket = plan.ticket.clone().or_else(|| saved_ticket(&plan.directory).ok()?);
+    let addresses = ticket.as_ref().map_or(&options.peer, |own| &own.addresses).clone();
+    (!addresses.is_empty()).then_some(Destination { ticket, addresses })
+}
+
+/// Lets a script train alone if the creator has gone on to a later training while this one waits for its first round.
+async fn give_up_if_passed(
+    handle: Handle,
+    session: Arc<Session>,
+    creator: Destination,
+    run: Manifest,
+) {
+    tokio::time::sleep(LONG_PAUSE).await;
+    let Some(Ok(mut visit)) = session.is_member().is_none().then(|| creator.visit()) else {
+        return;
+    };
+    visit.is_quiet = true;
+    while session.is_member().is_none() {
+        if let Ok(Response::Manifest(theirs)) = visit.ask(&Request::Manifest).await
+            && is_next(&theirs, &run)
+            && theirs.earlier_trainings > session.training
+            && session.leave_alone(&ahead(&theirs)).is_ok()
+            && session.is_member() == Some(false)
+        {
+            return handle.stop();
+        }
+        tokio::time::sleep(LONG_PAUSE).await;
+    }
+}
+
+/// Tells the creator if its next run begins without some members.
+async fn tell_of_missing(handle: Handle, awaited: usize) {
+    while let Some(report) = handle.status_report().await {
+        match report.status.members {
+            0 => tokio::time::sleep(PAUSE).await,
+            members if members < awaited => {
+                return say!(
+                    "warning: this run begins with {members} of the {awaited} members. The other scripts are late, have ended, or \
+                     have another model; late ones can still join"
+                );
+            }
+            _ => return,
+        }
+    }
+}
+
+/// Lets a script train alone if its run stands still for this time before its first round. The creator may have gone on.
+async fn give_up_if_stuck(handle: Handle, session: Arc<Session>, wait: Duration) {
+    let (mut certified, mut since) = (0, Instant::now());
+    while let Some(report) = handle.status_report().await.filter(|_| session.is_member().is_none())
+    {
+        if std::mem::replace(&mut certified, report.status.certified) != certified {
+            since = Instant::now();
+        }
+        if since.elapsed() > wait {
+            let reason = anyhow!("its run stands still, or the creator's script has ended it");
+            let _ = session.leave_alone(&reason);
+        }
+        if session.is_member() == Some(false) {
+            return handle.stop();
+        }
+        tokio::time::sleep(PAUSE).await;
     }
 }
 
 fn ahead(run: &Manifest) -> anyhow::Error {
-    let number = run.earlier_trainings + 1;
+    let number = u64::from(run.earlier_trainings) + 1;
     anyhow!(
         "the run is at training {number} already; if your script skips the earlier ones, start it with {TRAINING}={number}"
     )
@@ -211,6 +290,13 @@ fn enter(
     write_base: impl FnOnce(&Path) -> Result<()>,
 ) -> Result<()> {
     let (old, settings) = (plan.directory.clone(), plan.file.node.clone());
+    if !old.join("run.toml").exists() {
+        // No node has started there yet.
+        crate::system::create_private_folder(&old).with_context(|| old.display().to_string())?;
+        write_base(&path_of(&old, Height(0), Part::Model))?;
+        (plan.file.run, plan.base, plan.is_new) = (next.clone(), None, true);
+        return Ok(());
+    }
     follow(&old, settings.clone(), next, write_base)?;
     let mut directory = old.join(NEXT);
     if plan.file.run.earlier_trainings > 0 && oldest(&old) != old {
@@ -225,6 +311,6 @@ fn enter(
     (plan.file.run, plan.file.node) =
         (next.clone(), settings.with_base(&directory.join("base.safetensors")));
     write_atomically(&directory.join("run.toml"), plan.file.render()?)?;
-    (plan.directory, plan.base) = (directory, None);
+    (plan.directory, plan.base, plan.is_new) = (directory, None, true);
     Ok(())
 }

@@ -242,7 +242,8 @@ impl Peers {
     ) -> bool {
         let is_fixed = matches!(self.neighbors, Peering::Only(_));
         protocol.is_finished()
-            || (is_fixed && age < GONE)
+            // The others begin the run of a later training when their scripts do.
+            || ((is_fixed || protocol.manifest().earlier_trainings > 0) && age < GONE)
             || !(network.is_named(peer) || self.links.is_empty())
     }
 

@@ -67,6 +67,7 @@ pub(crate) struct Door {
     pub(crate) revoked: BTreeSet<NodeId>,
     /// The request with which this node has last shown its ticket to the inviter.
     shown: Option<RequestId>,
+    is_repeated: bool,
     /// Why the inviter does not admit this node, if it has said so.
     pub(crate) refusal: Option<Refusal>,
     /// Peers that have not yet.
@@ -133,17 +134,21 @@ impl Peers {
         let name = peer.to_string();
         self.unreachable.retain(|(about, _)| !about.ends_with(&name));
         let Some(node) = self.neighbor(peer) else { return false };
-        if let Some(guest) = self.door.guest.as_ref().filter(|_| protocol.manifest().is_private()) {
-            let request = network.request(peer, Request::Pass(guest.pass(&protocol.id())).encode());
-            self.door.shown =
-                Some(request).filter(|_| self.door.inviter == Some(node)).or(self.door.shown);
-        }
+        self.show_ticket(protocol, network, peer);
         if self.admits(protocol, &node) {
             return true;
         }
         self.door.waiting.insert(node);
         self.refused.insert(node, Instant::now() + PASS_WAIT);
         false
+    }
+
+    fn show_ticket(&mut self, protocol: &Protocol, network: &mut Network, peer: PeerId) {
+        if let Some(guest) = self.door.guest.as_ref().filter(|_| protocol.manifest().is_private()) {
+            let request = network.request(peer, Request::Pass(guest.pass(&protocol.id())).encode());
+            let is_inviter = self.door.inviter == node_of(peer);
+            self.door.shown = Some(request).filter(|_| is_inviter).or(self.door.shown);
+        }
     }
 
     /// Takes the waiting peers that may learn about the run by now.
@@ -187,8 +192,21 @@ impl Peers {
     }
 
     /// Takes the inviter's answer to this node's ticket. Returns whether it is that one.
-    pub(crate) fn on_shown(&mut self, id: RequestId, answer: Option<&[u8]>) -> bool {
+    pub(crate) fn on_shown(
+        &mut self,
+        protocol: &Protocol,
+        network: &mut Network,
+        peer: PeerId,
+        id: RequestId,
+        answer: Option<&[u8]>,
+    ) -> bool {
         let is_awaited = self.door.shown.take_if(|shown| *shown == id).is_some();
+        // If both nodes have dialed, one connection is closed, maybe with this request. It is repeated once.
+        let was_repeated = is_awaited && std::mem::take(&mut self.door.is_repeated);
+        if is_awaited && answer.is_none() && !was_repeated && network.is_connected(peer) {
+            self.door.is_repeated = true;
+            self.show_ticket(protocol, network, peer);
+        }
         if let Some(Ok(Response::Refused(refusal))) =
             answer.filter(|_| is_awaited).map(Response::decode)
         {

@@ -8,7 +8,7 @@ use std::process::{Command, Stdio};
 use anyhow::{Context, Result};
 
 use super::Finding;
-use crate::script::{mirror, process};
+use crate::script::{TRIAL, mirror, process};
 
 /// Number of lines that are shown of a script that has failed.
 const LAST_LINES: usize = 12;
@@ -33,7 +33,7 @@ pub(super) fn try_out(words: &[String]) -> Result<Vec<(String, Finding)>> {
         ])
         .args(["--run".into(), path("run.toml"), "--data-dir".into(), path("node"), "--".into()])
         .args(words)
-        .env("RUMORMILL_TRIAL", path("report"))
+        .env(TRIAL, path("report"))
         .env(mirror::VARIABLE, path("mirror"))
         .env_remove("RUMORMILL_RELAY")
         .env_remove("RUMORMILL_PEER")

@@ -149,7 +149,14 @@ pub(super) fn base_of_script(
         return write_base(&path, run, &base).map(drop);
     }
     plan.base = Some(runtime()?.block_on(async {
-        let mut visit = destination.visit()?;
+        let (mut visit, run) = (destination.visit()?, &mut plan.file.run);
+        // While this script has started, the creator's may have gone on to a later training.
+        if let Response::Manifest(next) = visit.ask(&Request::Manifest).await?
+            && next.check().is_ok()
+            && train_on::is_next(&next, run)
+        {
+            *run = *next;
+        }
         let base = download_base(&mut visit, run).await?;
         visit.leave().await;
         anyhow::Ok(base)
