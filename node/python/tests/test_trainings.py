@@ -197,7 +197,7 @@ main()
 def test_a_block_has_a_run_for_each_training():
     model = habits.make_model()
     with rumormill.together(model, **ALONE) as run:
-        habits.range_test(model, 0)
+        habits.new_head(model, 0)
     assert run.step == habits.STEPS and are_equal(model.state_dict(), load_file("out/model.safetensors"))
 
 

@@ -87,6 +87,10 @@ class Length:
         if not self.loop or self.loop.is_learning or is_near or is_due or is_new_optimizer:
             self.observe(has_ended)
 
+    def begin_again(self) -> None:
+        """The steps so far were no training."""
+        self.done, self.left, self.loop = 0, None, None
+
     def observe(self, has_ended: bool = False) -> None:
         """Looks at the script's loops. It must be called from within a step."""
         frames = frames_of_script()

@@ -24,6 +24,7 @@ from ._looks import Looks
 from ._orthogonal import Orthogonalizer
 from ._recovery import WINDOW, Brake, Losses
 from ._steps import RANGE_STEPS, RangeTest, StepCounter
+from ._tensors import assign
 from ._watch import Seeds, Watch, warn
 from ._weights import Weights
 from ._writes import Writes
@@ -86,6 +87,7 @@ class Member:
         self._given: dict[str, Any] | None = None
         # The steps of a search for the learning rate that is under way, and the steps after the run's end.
         self._tested, self._undone = 0, 0
+        self._before_test: list[torch.Tensor] = []
         # A hash of the weights that were given, and what the script has held at its end.
         self._given_hash, self._loads = "", True
         self._farewell: dict[str, Any] | None = None
@@ -106,6 +108,11 @@ class Member:
     def has_arrived(self) -> bool:
         """Whether its last step has ended a loop."""
         return self._length.left == 0
+
+    @property
+    def is_testing(self) -> bool:
+        """Whether a search for the learning rate is under way. It is a part of the training that follows it."""
+        return self._tested > 0
 
     def log(self, loss: Any, held_out: Any) -> None:
         self._losses.log(loss, held_out)
@@ -129,7 +136,7 @@ class Member:
         """Returns whether the optimizer trains this member's model."""
         if not self._counter.enter(optimizer):
             return False
-        if self._counter.depth == 1 and not self._is_testing(optimizer):
+        if self._counter.depth == 1 and not self._follow_test(optimizer):
             self._is_at_agreed = self._looks.shown is not None and not self._writes.is_counted()
             self._looks.hide()
             if self._writes.is_load():
@@ -417,16 +424,25 @@ class Member:
             warn(f"{self._undone} steps of your script came after the run's end, and have changed nothing")
         self._undone = 0
 
-    def _is_testing(self, optimizer: torch.optim.Optimizer) -> bool:
+    def _follow_test(self, optimizer: torch.optim.Optimizer) -> bool:
         """Whether this step belongs to a search for the learning rate. The run gets none of those."""
         tested, self._tested = self._tested, 0 if self._given else self._range_test.note(optimizer)
         if self._tested and not tested:
             self._orthogonalizer.forget()
             self._looks.hide()
+            self._before_test = self._weights.copy()
         elif tested and not self._tested:
-            # The script has kept these steps, so they were a warm-up.
-            self._round.taken += tested - RANGE_STEPS
-            self._length.done += tested - RANGE_STEPS
+            before, self._before_test = self._before_test, []
+            if self._writes.is_replacement():
+                # The script has taken the test back. A friend's checkpoint may be from before the run's start.
+                for value, own in zip(self._weights.shared()[-len(before) :], before, strict=True):
+                    assign(value, own)
+                self._round.taken = max(self._round.taken - RANGE_STEPS, 0)
+                self._length.begin_again()
+            else:
+                # The script keeps these steps, so they were a warm-up.
+                self._round.taken += tested - RANGE_STEPS
+                self._length.done += tested - RANGE_STEPS
         return self._tested > 0
 
     def _may_look(self) -> bool:

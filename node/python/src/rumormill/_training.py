@@ -82,6 +82,8 @@ class Training:
 
     def has_begun_anew(self, has_arrived: bool, is_new_optimizer: bool) -> bool:
         writes = self.writes
+        if self.member and self.member.is_testing:
+            return False
         if writes.is_load() and (has_arrived or (is_new_optimizer and writes.has_moved())):
             return True
         return (has_arrived or is_new_optimizer or self.steps >= RESET_STEPS) and writes.is_reset()

@@ -95,7 +95,11 @@ const MONITORING: &[Topic] = &[
     topic("watch", "Show a node's curves and members in the terminal", &["a"]),
     topic("peers", "Show each member's steps, weight and trust", &["--data-dir a"]),
     topic("list", "List your runs, running or stopped", &[""]),
-    topic("doctor", "Check this machine and its network", &["--peer 192.0.2.7:4001"]),
+    topic(
+        "doctor",
+        "Check this machine and its network, or try a script",
+        &["--peer 192.0.2.7:4001", "-- python train.py"],
+    ),
     topic("verify", "Replay a node's log, and check every signature", &["a"]),
 ];
 

@@ -107,7 +107,7 @@ impl Reports {
             }
             Event::RolledBack(rollback) if protocol.manifest().has_scripts() => warn!(
                 "the scripts' loss has diverged, so the run returns to the model after round {}, and goes on with a lower learning \
-                 rate. It does so at most {ROLLBACKS_MAX} times. If your loss is meant to rise, set RUMORMILL_WATCH=0",
+                 rate. It does so at most {ROLLBACKS_MAX} times. RUMORMILL_WATCH=0 switches this off",
                 rollback.to.heights
             ),
             Event::RolledBack(rollback) => {
