@@ -244,6 +244,26 @@ def closure(model, member):
     return model
 
 
+def prune(model, member, is_rewound=False):
+    """Drops the smaller half of a matrix halfway, and masks its gradient. Plain SGD then leaves the zeros alone."""
+    first, weight = copy.deepcopy(model.state_dict()), model[2].weight
+    optimizer = torch.optim.SGD(model.parameters(), 0.3)
+    for step in range(2 * STEPS):
+        if step == STEPS:
+            mask = weight.abs() > weight.abs().median()
+            weight.register_hook(mask.mul)
+            weight.data = mask * (first["2.weight"] if is_rewound else weight.data)
+            optimizer = torch.optim.SGD(model.parameters(), 0.1) if is_rewound else optimizer
+        optimizer.param_groups[0]["lr"] = 0.3 * (1 - step / (2 * STEPS))
+        take_step(model, optimizer, *draw(16))
+        model.train(step % 50 != 20)
+    return model
+
+
+def lottery_ticket(model, member):
+    return prune(model, member, is_rewound=True)
+
+
 def train(habit, member):
     torch.set_num_threads(1)
     torch.manual_seed(member)

@@ -54,6 +54,37 @@ def test_weights_that_a_script_prunes_stay_zero(is_shown):
         assert not model[2].weight[:24].any() and torch.equal(model[2].weight[24:], own[24:])
 
 
+@pytest.mark.parametrize(("habit", "runs"), [("prune", 1), ("lottery_ticket", 2)])
+def test_the_steps_of_others_do_not_fill_a_pruned_matrix(habit, runs):
+    assert local(habit).count("gets a new run") == runs - 1
+    assert all(0.5 <= (own["2.weight"] == 0).float().mean() < 0.55 for own in saved())
+    assert min(map(accuracy, saved())) > min(alone(habit)) - NOISE
+
+
+def test_zeros_with_which_a_model_begins_get_the_steps_of_others():
+    source = """import sys, torch
+model, own = torch.nn.Linear(64, 2), torch.arange(64) % 2 == int(sys.argv[1])
+torch.nn.init.zeros_(model.weight)
+optimizer = torch.optim.SGD(model.parameters(), 0.02)
+for step in range(300):
+    x = torch.randn(16, 64) * own
+    optimizer.zero_grad()
+    (model(x) - x.sum(1, keepdim=True)).square().mean().backward()
+    optimizer.step()
+assert model.weight.min() > 0.5
+"""
+    assert end(start("local --no-page", *written(source), "{member}"))[1].splitlines()[-1] == ALL_AGREE
+
+
+def test_a_script_with_lbfgs_is_told_that_it_may_do_better_alone(capsys):
+    model = habits.make_model()
+    optimizer = torch.optim.LBFGS(model.parameters())
+    with rumormill.together(model, **ALONE):
+        for _ in range(3):
+            optimizer.step(lambda: torch.zeros(()))
+    assert capsys.readouterr().err.count("may do better alone") == 1
+
+
 def test_weights_that_a_script_loads_last_outlast_the_block():
     model, best = habits.make_model(), habits.make_model().state_dict()
     optimizer = torch.optim.SGD(model.parameters(), 0.1)

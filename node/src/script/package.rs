@@ -33,6 +33,7 @@ const FILES: &[(&str, &str)] = &files![
     "_numpy.py",
     "_observe.py",
     "_orthogonal.py",
+    "_pruning.py",
     "_recovery.py",
     "_server.py",
     "_steps.py",

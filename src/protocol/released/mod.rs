@@ -61,8 +61,8 @@ impl Manifest {
     /// The rules that the run began with. [`Manifest::check`] refuses versions that were never released.
     pub fn ruleset(&self) -> &'static Ruleset {
         match self.version {
-            ..=OLDEST_VERSION => &RELEASE_0_1,
-            ..=LOCAL_STEPS_VERSION => &RELEASE_0_2,
+            OLDEST_VERSION => &RELEASE_0_1,
+            LOCAL_STEPS_VERSION => &RELEASE_0_2,
             HARDENED_VERSION => &RELEASE_0_3,
             REFERENCES_VERSION => &RELEASE_0_4,
             _ => &Ruleset::PRESENT,

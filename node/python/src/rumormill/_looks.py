@@ -85,7 +85,8 @@ class Looks:
         """Puts the agreed weights into the model."""
         if (numbers := fetch()) is not None:
             self.own, self.shown = self.weights.copy(), numbers
-            self.weights.read(numbers)
+            with self.writes.pruning.kept():
+                self.weights.read(numbers)
             self.writes.note_own()
 
     def forget(self) -> None:

@@ -16,7 +16,7 @@ from typing import Any, NamedTuple
 import torch
 
 from ._copies import replace_copies
-from ._fragments import Fragments
+from ._fragments import Fragments, Part
 from ._group import Group
 from ._length import Length
 from ._link import Alone, Channel, Link
@@ -236,7 +236,8 @@ class Member:
 
     def holds(self) -> str:
         """Which weights the model has, in the words of the protocol."""
-        if self._weights.digest() != self._given_hash if self._given else self._has_own_choice():
+        is_written = self._weights.digest() != self._given_hash if self._given else self._has_own_choice()
+        if is_written or self._writes.pruning.is_known:
             return "loaded"
         if self._given and not self._is_on_its_own():
             return "last" if self.is_finished or self._given["is_common"] else "agreed"
@@ -375,12 +376,17 @@ class Member:
                 print("note: your script goes on from the run's weights, instead of its own", file=sys.stderr)
         self._weights.thaw(order["frozen"])
         self._fragments.settle()
+        self._writes.pruning.notice(may_wait=False)
         parts = self._fragments.parts(order["merge"])
-        self._pending_calls = [partial(self._fragments.merge, part, numbers, order["add"]) for part in parts]
+        self._pending_calls = [partial(self._merge_part, part, numbers, order["add"]) for part in parts]
         self._resume()
         torch.clear_autocast_cache()
         now.began += time.monotonic() - began
         now.copying += time.thread_time() - worked
+
+    def _merge_part(self, part: Part, numbers: torch.Tensor, adds: bool) -> None:
+        with self._writes.pruning.kept([part.tensor] if part.place < len(self._weights.trained) else []):
+            self._fragments.merge(part, numbers, adds)
 
     def _take(self, order: dict[str, Any]) -> None:
         """Loads the agreed model with which the node releases the script, or with which the run has ended."""
@@ -400,7 +406,8 @@ class Member:
         if not self._loads:
             return
         numbers = self._node.model(self._given["offset"])
-        self._weights.read(numbers)
+        with self._writes.pruning.kept():
+            self._weights.read(numbers)
         self._orthogonalizer.forget()
         self._fragments.note_rounding(numbers)
         self._writes.note_own()

@@ -8,6 +8,7 @@ from weakref import WeakKeyDictionary
 import torch
 
 from ._command import Error
+from ._watch import warn
 from ._weights import Weights, optimized
 
 # A range test multiplies its learning rate by at least this in each step. It is noticed after so many equal factors.
@@ -84,6 +85,8 @@ def check(optimizer: Any) -> None:
             f"{type(optimizer).__name__} keeps a second copy of the weights, which the other members' steps would "
             "not reach; use AdamW with a schedule"
         )
+    if isinstance(optimizer, torch.optim.LBFGS):
+        warn("L-BFGS needs exact steps, but members average and compress theirs, so your script may do better alone")
 
 
 def check_stream() -> None:

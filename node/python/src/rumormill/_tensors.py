@@ -17,6 +17,8 @@ DTYPES = {
     "torch.uint8": "U8",
     "torch.bool": "BOOL",
 }
+# A tensor's sample has about this number of values.
+SAMPLED = 64
 
 
 def is_sharded(value: torch.Tensor) -> bool:
@@ -33,6 +35,15 @@ def local(value: Any) -> torch.Tensor:
     """This rank's shard, or the whole tensor."""
     own: torch.Tensor = value.to_local() if is_sharded(value) else value
     return own
+
+
+def sampled(tensor: torch.Tensor) -> torch.Tensor:
+    """A view of some values."""
+    value = local(tensor.data)
+    if not value.is_contiguous():
+        return value.as_strided((min(len(value), SAMPLED),), value.stride()[:1])
+    apart = value.numel() // SAMPLED | 1
+    return value.as_strided((value.numel() // apart,), (apart,))
 
 
 def assign(value: Any, numbers: torch.Tensor) -> None:

@@ -1,6 +1,7 @@
 """A script's *training*: the steps that one model takes from one start. A run shares one training.
 
-The next one begins when the script resets its weights, loads some for a new loop, or trains new parameters.
+The next one begins when the script resets its weights, replaces them for a new loop or optimizer, or trains new
+parameters.
 """
 
 import gc
@@ -51,6 +52,11 @@ class Training:
                 "overwrite the others; use DistributedDataParallel or `fully_shard`"
             )
 
+    def follow(self, before: "Training") -> None:
+        """A model stays pruned from one training to the next."""
+        is_same = not self.weights.ids.isdisjoint(before.weights.ids)
+        self.writes.pruning.is_known = is_same and before.writes.pruning.notice()
+
     def owns(self, optimizer: Any) -> bool:
         return not self.weights.ids.isdisjoint(map(id, optimized(optimizer)))
 
@@ -84,7 +90,7 @@ class Training:
         writes = self.writes
         if self.member and self.member.is_testing:
             return False
-        if writes.is_load() and (has_arrived or (is_new_optimizer and writes.has_moved())):
+        if (has_arrived and writes.is_load()) or (is_new_optimizer and writes.is_replacement()):
             return True
         return (has_arrived or is_new_optimizer or self.steps >= RESET_STEPS) and writes.is_reset()
 

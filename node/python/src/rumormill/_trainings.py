@@ -77,9 +77,7 @@ class Trainings:
 
     def begin(self, weights: Weights, is_within_loop: bool) -> None:
         """Ends the present training, and waits for the run of the next one."""
-        self.end(has_next=True)
-        self.run._member = None
-        self.present = training = Training(weights)
+        training = self.replace(weights)
         self.is_deferred, skipped, self.skipped = False, self.skipped, 0
         try:
             training.member = Member(weights, training.writes, self.link, training.group, is_within_loop, skipped)
@@ -169,5 +167,15 @@ class Trainings:
                 f"note: your script begins many short trainings, so each next one trains alone for {SHORT_STEPS} steps",
                 file=sys.stderr,
             )
+        self.replace(weights)
+        self.is_deferred = True
+
+    def replace(self, weights: Weights) -> Training:
+        """Ends the present training, and makes the next one, still without a run."""
+        before = self.present
         self.end(has_next=True)
-        self.present, self.is_deferred, self.run._member = Training(weights), True, None
+        self.run._member = None
+        self.present = training = Training(weights)
+        if before:
+            training.follow(before)
+        return training

@@ -8,18 +8,19 @@ import operator
 
 import torch
 
-from ._tensors import local
+from ._pruning import Pruning
+from ._tensors import sampled
 from ._weights import Weights
 
-# A sample has up to this number of tensors, and about this number of values of each.
-TENSORS, VALUES = 32, 64
+# A sample has values of up to this number of tensors.
+TENSORS = 32
 # A write is a reset if it moves the weights by this part of the way that they have come.
 RESET = 0.9
 
 
 class Writes:
     def __init__(self, weights: Weights) -> None:
-        self.weights = weights
+        self.weights, self.pruning = weights, Pruning(weights)
         names = list(weights.trained)[weights.asleep :] or list(weights.trained)
         # The last tensors are the ones that scripts reset most.
         self.names = names[:: -(len(names) // TENSORS + 1)]
@@ -32,8 +33,11 @@ class Writes:
         """Notes the weights with which the training begins."""
         self.first = self.last = self.stepped = self.before_last = self.sample()
         self.versions = self.count()
+        self.pruning.begin()
 
     def before_step(self) -> None:
+        if self.is_counted():
+            self.pruning.notice()
         self.habit = self.written()
 
     def note(self) -> None:
@@ -92,11 +96,7 @@ class Writes:
         return [torch.cat(own) for own in views.values()]
 
     def view(self, name: str) -> torch.Tensor:
-        value = local(self.weights.trained[name].data)
-        if not value.is_contiguous():
-            return value.as_strided((min(len(value), VALUES),), value.stride()[:1])
-        apart = value.numel() // VALUES | 1
-        return value.as_strided((value.numel() // apart,), (apart,))
+        return sampled(self.weights.trained[name])
 
 
 def distance(first: list[torch.Tensor], second: list[torch.Tensor]) -> float:

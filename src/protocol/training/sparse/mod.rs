@@ -134,6 +134,7 @@ impl SparseTraining {
         if let Some(plan) = state
             .last_plan()
             .filter(|plan| plan.is_too_slow && height >= WARNED_FROM && !self.has_warned)
+            .filter(|_| !node.run.config.is_lockstep)
         {
             self.has_warned = true;
             out.push(Output::Event(Event::TooSlow(plan)));
