@@ -1,13 +1,16 @@
 """The weights belong to the script: what it writes stays, and each of its trainings gets a run."""
 
 import os
+import random
 import sys
 from pathlib import Path
 
 import habits
+import numpy
 import pytest
 import rumormill
 import torch
+from rumormill._watch import Seeds
 from safetensors.torch import load_file
 from test_command import LOOP, NODE, are_equal, end, start
 from test_habits import HABITS, NOISE, accuracy, alone, local, saved
@@ -319,3 +322,14 @@ habits.fit(habits.make_model(), 1000, after)
     finally:
         maker.kill()
     assert "training 1 of your script trains alone" in err and err.count("alone:") == 1 and "(you)" in err
+
+
+@pytest.mark.parametrize(("draws", "differ"), [(1, False), (100, True)])
+def test_a_number_that_an_import_draws_is_no_unseeded_split(draws, differ, monkeypatch):
+    def hashed(seed):
+        monkeypatch.setattr(Seeds, "given", None)
+        torch.manual_seed(42), numpy.random.seed(0), random.seed(seed)
+        random.getrandbits(32 * draws)
+        return Seeds.take_over(0, 0)
+
+    assert (hashed(1) != hashed(2)) == differ

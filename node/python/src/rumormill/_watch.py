@@ -10,6 +10,9 @@ import torch
 from ._observe import Minibatch
 from ._weights import Weights
 
+# Libraries such as rich draw a few random numbers when they are imported. A split needs more.
+FEW = 8
+
 
 class Watch:
     """It looks less and less often, so it costs a long run nothing."""
@@ -41,9 +44,9 @@ class Seeds:
     def take_over(cls, member: int, step: int) -> int:
         """Gives each member other random numbers from now on. Returns a hash of the script's seeds, never zero."""
         if torch.initial_seed() != cls.given:
-            # A generator that was never used has a random seed at each member.
+            # A generator that the script has never used has a random seed at each member.
             python, numpy = random.getstate()[1], np.random.get_state(legacy=False)["state"]
-            used = python[:4] * (python[-1] < 624), numpy["key"][:4].tolist() * (numpy["pos"] < 623)
+            used = python[:4] * (FEW < python[-1] < 624), numpy["key"][:4].tolist() * (FEW < numpy["pos"] < 623)
             cls.hash = zlib.crc32(repr((torch.initial_seed(), used)).encode()) % 0xFFFF + 1
         random.seed(f"{int(torch.randint(1 << 31, (), device='cpu'))} {member} {step}")
         np.random.seed(random.getrandbits(32))
