@@ -62,7 +62,7 @@ pub enum Said {
 pub struct Farewell {
     /// The weights that it has held.
     pub weights: Held,
-    /// A hash of those that the run has trained.
+    /// A hash of the parameters that the run has trained.
     pub hash: Option<String>,
     /// Whether it begins another training at once.
     #[serde(default)]

@@ -48,7 +48,7 @@ mod tests {
     use super::*;
     use crate::base::sample::KeyedRng;
 
-    /// In how many of 100 runs the user is told. Losses fall from 2 to `own`, and have the noise of so many `rows`.
+    /// In how many of 100 runs the user is told. Losses fall from 2 to `own`, and are means of `rows` rows.
     fn told(own: f64, agreed: f64, rows: u32) -> usize {
         let is_told = |seed: &u64| {
             let mut rng = KeyedRng::from_seed("probes", *seed, 0);

@@ -103,7 +103,7 @@ impl<Context> Decode<Context> for Manifest {
 impl_borrow_decode!(Manifest);
 
 impl Manifest {
-    /// The bytes whose hash is the run's identity.
+    /// The run's identity is the hash of these bytes.
     pub(crate) fn hashed_bytes(&self) -> Vec<u8> {
         if self.version <= LOCAL_STEPS_VERSION {
             codec::encode(self)

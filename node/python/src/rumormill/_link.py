@@ -102,7 +102,7 @@ class Channel:
         self.heard: list[dict[str, Any]] = []
 
     def open(self, weights: Weights, skipped: int) -> None:
-        """Describes the model, and writes its first weights. So many earlier trainings were `skipped`."""
+        """Describes the model, and writes its first weights. `skipped` counts the trainings without a run."""
         is_needed = self.link is not None or weights.is_sharded
         description = weights.describe() if is_needed else {}
         self.set_timeout(None)

@@ -91,7 +91,7 @@ class Member:
         # A hash of the weights that were given, and what the script has held at its end.
         self._given_hash, self._loads = "", True
         self._farewell: dict[str, Any] | None = None
-        # The last step whose loss was that of the agreed model, and whether the present one is such a step.
+        # The last step that began at the agreed model, and whether the present one does.
         self._probed_at, self._is_at_agreed = 0, False
         self._obey(first)
         weights.note_start()

@@ -135,7 +135,7 @@ class Trainings:
             training.writes.note()
 
     def follow(self, optimizer: Optimizer) -> None:
-        """Begins the training whose first step this is."""
+        """Begins a training with this step."""
         before = self.present
         is_back = optimizer in self.retired
         # If this optimizer stays, so do the others of its training, as those of a GAN.

@@ -34,7 +34,7 @@ class Watch:
 
 
 class Seeds:
-    """The default generators. Members whose seeds differ may split their rows differently."""
+    """The default generators. Members with different seeds may split their rows differently."""
 
     # The seed that this package has given to PyTorch, and the hash before that.
     given: int | None = None
