@@ -15,7 +15,7 @@ use crate::run::manifest::{
 };
 use crate::sparse::settings::Sparse;
 
-/// The versions whose runs go on. The others were never released.
+/// Runs of these versions go on. The others were never released.
 const VERSIONS: [u16; 5] =
     [OLDEST_VERSION, LOCAL_STEPS_VERSION, HARDENED_VERSION, REFERENCES_VERSION, PROTOCOL_VERSION];
 

@@ -141,7 +141,7 @@ impl Sizes<'_> {
         self.round.norm(origin).max(before * (self.round.parameters as f64).sqrt())
     }
 
-    /// The norm that the references lead to expect of so many steps, if it follows their ratio by this `growth`. No record stands for
+    /// The expected norm of `steps` steps: the references' norms, scaled by `growth` of the ratio of steps. No record stands for
     /// more than `most` steps.
     fn expected(&self, steps: f64, most: f64, growth: fn(f64) -> f64) -> f64 {
         self.median(|by| self.round.norm(by) * growth(steps.min(most) / self.steps(by).min(most)))

@@ -75,7 +75,7 @@ pub(super) struct SparseTraining {
     has_other_seeds: bool,
 }
 
-/// Another member whose commitment in a certified height has this relation to this node's own.
+/// Finds another member by comparing its commitment in a certified height with this node's.
 fn member_with(
     Context { run, deciding, .. }: Context<'_>,
     height: u64,
