@@ -223,18 +223,20 @@ def test_a_script_trains_on_while_the_voter_sleeps_and_both_end_with_one_model()
 
 def test_a_script_of_protocol_2_takes_part_in_a_run_with_overlap():
     # Each step of the creator moves every second number by -0.01. The friend moves all, so the others show its part.
+    # Their steps take equally long. Without any duration, chance would decide how many steps each is given.
     line = (
-        "import torch\nmodel = torch.nn.ParameterDict({'line': torch.zeros(100)})\n"
+        "import time, torch\nmodel = torch.nn.ParameterDict({'line': torch.zeros(100)})\n"
         "optimizer = torch.optim.SGD(model.parameters(), 0.01)\n"
-        "for _ in range(200): model['line'].grad = torch.arange(100.0) % 2; optimizer.step()"
+        "for _ in range(200): model['line'].grad = torch.arange(100.0) % 2; optimizer.step(); time.sleep(0.03)"
     )
     old = (EXAMPLES / "own_loop.py").read_text().split("order = say(")[0] + (
-        "from hashlib import sha256\n"
+        "import time\nfrom hashlib import sha256\n"
         "order = say('model', protocol=2, tensors=[['line', [100]]], frozen=sha256().hexdigest())\n"
         "file, order = os.open(order['file'], os.O_RDWR), say('opened')\n"
         "while order['do'] == 'train':\n"
         "    assert order.keys() == {'do', 'steps', 'step', 'member'}\n"
         "    os.pwrite(file, array('f', [-0.01 * order['steps']] * 100), 0)\n"
+        "    time.sleep(0.03 * order['steps'])\n"
         "    order = say('trained', steps=order['steps'])\n"
         "print(*array('f', os.pread(file, 400, 4 * order['offset'])))"
     )

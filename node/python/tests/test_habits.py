@@ -107,7 +107,8 @@ def test_a_run_returns_if_no_member_can_send_its_round():
 
 
 def test_a_run_that_stays_ruined_exits_with_6():
-    spoil = "if step > 60: optimizer.param_groups[0]['lr'] = 100"
+    # A huge learning rate would not do: it ends at the loss of guessing, which is about as high as the guard's limit.
+    spoil = "optimizer.param_groups[0]['maximize'] = step > 60"
     _, err = end(start("local --no-page --local-steps 5", *LOOP, "saved.pt", spoil, STEPS="400"), 6)
     assert err.count("the run returns") >= 4 and "has diverged, and has not come down again" in err
 

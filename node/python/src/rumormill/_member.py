@@ -237,7 +237,7 @@ class Member:
     def holds(self) -> str:
         """Which weights the model has, in the words of the protocol."""
         is_written = self._weights.digest() != self._given_hash if self._given else self._has_own_choice()
-        if is_written or self._writes.pruning.is_known:
+        if is_written or (self._writes.pruning.is_known and self._writes.pruning.has_zeros()):
             return "loaded"
         if self._given and not self._is_on_its_own():
             return "last" if self.is_finished or self._given["is_common"] else "agreed"

@@ -30,12 +30,17 @@ class Pruning:
 
     def notice(self, may_wait: bool = True) -> bool:
         """Whether the script prunes. On another device than the CPU, finding that out means waiting for it."""
-        for name, first in self.first.items():
-            if not self.is_known and name in self.weights.trained and (may_wait or first.is_cpu):
-                is_zero = sampled(self.weights.trained[name]).cpu() == 0
-                new_zeros = int((is_zero & (first.cpu() != 0)).sum())
-                self.is_known = new_zeros > max(PRUNED * len(first), 1) and not is_zero.all()
+        self.is_known = self.is_known or self.has_zeros(may_wait)
         return self.is_known
+
+    def has_zeros(self, may_wait: bool = True) -> bool:
+        """Whether a matrix is pruned now. Weights that diverge can be rounded to zero for a while."""
+        for name, first in self.first.items():
+            if name in self.weights.trained and (may_wait or first.is_cpu):
+                is_zero = sampled(self.weights.trained[name]).cpu() == 0
+                if int((is_zero & (first.cpu() != 0)).sum()) > max(PRUNED * len(first), 1) and not is_zero.all():
+                    return True
+        return False
 
     @contextmanager
     def kept(self, tensors: Iterable[torch.Tensor] | None = None) -> Iterator[None]:
