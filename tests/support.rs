@@ -28,6 +28,11 @@ fn without_settings(program: &str) -> Command {
     }
     // Otherwise the models of tests would replace those of the user.
     command.env("XDG_DATA_HOME", env!("CARGO_TARGET_TMPDIR"));
+    // No test may contact the public network.
+    command.env(
+        "RUMORMILL_BOOTSTRAP",
+        "/ip4/127.0.0.1/tcp/1/p2p/12D3KooWGzxzKZYveHXtpG6AsrUJBcWxHBFS2HsEoGTxrMLvKXtf",
+    );
     command.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::piped());
     command
 }
@@ -142,7 +147,7 @@ impl Running {
         Running { child, log, stdout: printed, readers: vec![out, err] }
     }
 
-    fn stdout(&self) -> String {
+    pub(crate) fn stdout(&self) -> String {
         String::from_utf8_lossy(&self.stdout.lock().unwrap()).into_owned()
     }
 

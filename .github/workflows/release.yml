@@ -81,7 +81,7 @@ jobs:
         run: |
           pip install torch target/wheels/*
           python tests/systems/installed.py
-      - uses: actions/upload-artifact@v4
+      - uses: actions/upload-artifact@v6
         with:
           name: ${{ matrix.target }}
           path: target/wheels/*
@@ -94,7 +94,7 @@ jobs:
     permissions:
       id-token: write
     steps:
-      - uses: actions/download-artifact@v5
+      - uses: actions/download-artifact@v7
         with:
           path: dist
           merge-multiple: true

@@ -33,6 +33,15 @@ pub(crate) fn refuse_if(is_wrong: bool, message: impl Into<String>) -> Result<()
 #[error("{0}")]
 pub(crate) struct Unreachable(pub(crate) String);
 
+/// The code with which the program ends after this error.
+pub(crate) fn exit_code(error: &anyhow::Error) -> u8 {
+    match error {
+        _ if error.is::<Usage>() => 2,
+        _ if error.is::<Unreachable>() => 4,
+        _ => 1,
+    }
+}
+
 /// Writes a result to stdout, without its control characters. If the reader has closed the pipe, the program ends quietly.
 ///
 /// # Errors

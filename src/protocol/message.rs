@@ -223,6 +223,8 @@ pub enum Request {
         /// The first byte wanted.
         offset: u64,
     },
+    /// How far this friend is. The receiver tells its user.
+    Stage(super::stage::StageReport),
 }
 
 /// Why a node does not fit a run. Only its own user learns the details, because they may show its rows.

@@ -32,6 +32,7 @@ mod restore;
 mod rules;
 mod run;
 mod run_state;
+pub mod stage;
 mod stored;
 mod training;
 

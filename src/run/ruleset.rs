@@ -22,6 +22,8 @@ pub struct Ruleset {
     pub next_runs: bool,
     /// Each training of a script gets a run of its own.
     pub runs_per_training: bool,
+    /// Friends tell the creator how far they are, and a project can have empty folders.
+    pub stages: bool,
     /// Nodes gossip their names, and the state has each member's [credit](super::credit).
     pub credits: bool,
     /// Checkpoints and data have hashes of their pieces, so several nodes can send them.
@@ -84,6 +86,7 @@ impl Ruleset {
         revocation: true,
         next_runs: true,
         runs_per_training: true,
+        stages: true,
         credits: true,
         shared_downloads: true,
         delta_tables: true,

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-use crate::network::hosts::Network;
+use crate::network::namespaces::Network;
 use crate::support::{Home, Running, has_python, run, run_command};
 
 pub(super) fn root() -> PathBuf {

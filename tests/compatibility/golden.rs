@@ -539,6 +539,7 @@ impl Pair {
             | Request::Summary(_)
             | Request::Unfit(_)
             | Request::Names(_)
+            | Request::Stage(_)
             | Request::Listing { .. }
             | Request::Project { .. }
             | Request::Addresses => Response::Nothing,

@@ -2,10 +2,13 @@
 
 pub(crate) mod daemon;
 pub(crate) mod fault;
-pub(crate) mod hosts;
+mod hosts;
+mod kubo;
 pub(crate) mod limits;
 pub(crate) mod members;
+pub(crate) mod namespaces;
 pub(crate) mod own_rows;
+mod public;
 pub(crate) mod safety;
 pub(crate) mod sparse;
 pub(crate) mod trouble;

@@ -5,6 +5,8 @@ from friends import Person
 
 # PEFT would ask the hub about the tests' own tiny model.
 os.environ["HF_HUB_OFFLINE"] = "1"
+# No test may contact the public network.
+os.environ["RUMORMILL_BOOTSTRAP"] = "/ip4/127.0.0.1/tcp/1/p2p/12D3KooWGzxzKZYveHXtpG6AsrUJBcWxHBFS2HsEoGTxrMLvKXtf"
 
 
 @pytest.fixture(autouse=True)

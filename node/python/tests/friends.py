@@ -63,7 +63,8 @@ class Person:
         return self
 
     def git(self, *words):
-        subprocess.run(["git", *words], cwd=self.folder, check=True, capture_output=True)
+        someone = ["-c", "user.name=x", "-c", "user.email=x@example.org"]
+        return subprocess.check_output(["git", *someone, *words], cwd=self.folder, stderr=subprocess.PIPE, text=True)
 
     def start(self, line, answer=None, **variables):
         self.commands.append(Command(self, line, answer, variables))
@@ -113,6 +114,14 @@ class Command:
             return lines
 
         return until(found, self.said)[0]
+
+    def type(self, answer):
+        os.write(self.keys, f"{answer}\n".encode())
+
+    def interrupt(self):
+        """Presses Ctrl-C."""
+        os.killpg(self.process.pid, signal.SIGINT)
+        return self
 
     def ticket(self):
         return self.line("rumormill join rumor").split()[-1]

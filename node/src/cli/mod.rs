@@ -15,7 +15,6 @@ use clap::error::ErrorKind;
 use clap::{Arg, CommandFactory, FromArgMatches, Parser, Subcommand};
 
 use crate::cli::common::log::LogFormat;
-use crate::console::{Unreachable, Usage};
 
 /// Train one model on many machines that do not trust each other
 #[derive(Parser)]
@@ -210,11 +209,7 @@ fn run() -> ExitCode {
         Ok(code) => ExitCode::from(code),
         Err(error) => {
             say!("error: {}", message(&error));
-            ExitCode::from(match error {
-                _ if error.is::<Usage>() => 2,
-                _ if error.is::<Unreachable>() => 4,
-                _ => 1,
-            })
+            ExitCode::from(crate::console::exit_code(&error))
         }
     }
 }

@@ -5,7 +5,7 @@ use std::net::{IpAddr, SocketAddr};
 use libp2p::multiaddr::Protocol;
 use libp2p::{Multiaddr, PeerId};
 
-use crate::net::port_of;
+use crate::net::{BOOTSTRAP, peer_of, port_of};
 
 /// What an address looks like, for messages.
 const EXAMPLES: &str = "write HOST:PORT, as in home.example.org:4001 or 192.0.2.7:4001, or a whole address as a node \
@@ -44,6 +44,24 @@ pub fn parse(text: &str) -> Result<Multiaddr, String> {
         address.push(Protocol::P2p(peer));
     }
     Ok(address)
+}
+
+/// The bootstrap nodes of the public network: those of `RUMORMILL_BOOTSTRAP`, or those of IPFS.
+///
+/// # Errors
+/// The variable has something else than addresses with peer ids.
+pub fn bootstrap() -> anyhow::Result<Vec<Multiaddr>> {
+    let named = std::env::var_os("RUMORMILL_BOOTSTRAP");
+    let text = named.map_or(BOOTSTRAP.join(","), |text| text.to_string_lossy().into_owned());
+    let read = |text: &str| {
+        let address = text.trim().parse().ok().filter(|address| peer_of(address).is_some());
+        address.ok_or_else(|| {
+            crate::console::usage(format!(
+                "RUMORMILL_BOOTSTRAP has {text:?}, but needs addresses with peer ids and commas between them, as `ipfs bootstrap` lists them"
+            ))
+        })
+    };
+    text.split(',').map(read).collect()
 }
 
 /// Reads an address to listen on. Port 0 means a free one.

@@ -116,7 +116,7 @@ pub struct Participation {
 }
 
 /// Any port of all interfaces.
-const ANY: [&str; 4] =
+pub(crate) const ANY: [&str; 4] =
     ["/ip4/0.0.0.0/tcp/0", "/ip4/0.0.0.0/udp/0/quic-v1", "/ip6/::/tcp/0", "/ip6/::/udp/0/quic-v1"];
 
 impl TryFrom<toml::Table> for NodeSettings {

@@ -15,8 +15,11 @@ const PREFIX: &str = "rumor";
 /// Version of the text.
 const VERSION: u8 = 1;
 
-/// Maximum number of addresses in a ticket.
-const ADDRESSES_MAX: usize = 4;
+/// A ticket has an address of each kind, and further ones up to this number.
+const ADDRESSES: usize = 4;
+
+/// Maximum number of addresses that are read.
+const ADDRESSES_MAX: usize = 8;
 
 /// Maximum length of a ticket, in bytes.
 const LEN_MAX: usize = 1024;
@@ -77,7 +80,8 @@ impl TicketLine {
             addresses[..*index].iter().all(|before| reach(before) != reach(&addresses[*index]))
         };
         let (first, rest): (Vec<usize>, Vec<usize>) = (0..addresses.len()).partition(is_first);
-        let best = first.into_iter().chain(rest).take(ADDRESSES_MAX);
+        let count = first.len().max(ADDRESSES);
+        let best = first.into_iter().chain(rest).take(count);
         let addresses = best.map(|index| with_peer(addresses[index].clone(), inviter)).collect();
         let run = std::array::from_fn(|index| run.0[index]);
         TicketLine { run, inviter, addresses, secret }

@@ -298,6 +298,7 @@ impl VectorDaemon {
             | NetworkEvent::Discovered { .. }
             | NetworkEvent::Identified { .. }
             | NetworkEvent::ReservationFailed { .. }
+            | NetworkEvent::NoHole { .. }
             | NetworkEvent::Listening(_) => {}
         }
     }

@@ -139,6 +139,13 @@ impl Daemon {
                 self.peers.tell_refused(&node, misfit);
                 Response::Nothing
             }
+            Ok(Request::Stage(report)) => {
+                // Anybody may connect to an open run.
+                if self.peers.is_known(&self.protocol, &node) {
+                    self.peers.friends.hear(report).iter().for_each(|text| say!("{text}"));
+                }
+                Response::Nothing
+            }
             Ok(Request::Names(names)) => {
                 self.names.hear(&self.protocol, names);
                 Response::Nothing

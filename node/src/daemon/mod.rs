@@ -262,7 +262,7 @@ impl Daemon {
             if self.compute.trainer.has_failed() || self.refusal().is_some() {
                 break Ending::Stopped;
             }
-            if self.sync.next.is_some() {
+            if self.sync.next.is_some() || self.peers.is_superseded {
                 break Ending::Followed;
             }
             if self.life.leaving.is_some_and(|since| since.elapsed() > LEAVE_WAIT) {

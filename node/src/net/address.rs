@@ -5,13 +5,19 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, ToSocketAddrs, UdpSocket};
 use libp2p::multiaddr::Protocol;
 use libp2p::{Multiaddr, PeerId};
 
+use super::vpn::is_vpn;
+
 /// From where an address can be reached. The best comes first.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Reach {
     /// From every network, unless a firewall is in between.
     Public,
+    /// From every network, for machines in the same VPN.
+    Vpn,
     /// From every network, through a relay.
     Relayed,
+    /// From most networks, through the public relays that a lookup finds. The address is `/p2p-circuit`, which names no relay.
+    PublicRelays,
     /// Only from the same network.
     Private,
     /// Only from the same machine.
@@ -22,7 +28,9 @@ impl std::fmt::Display for Reach {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.write_str(match self {
             Reach::Public => "public",
+            Reach::Vpn => "works within this VPN",
             Reach::Relayed => "through a relay",
+            Reach::PublicRelays => "through the public relays that a lookup finds",
             Reach::Private => "private: works only inside this network",
             Reach::Loopback => "works only on this machine",
         })
@@ -37,14 +45,19 @@ pub(super) fn is_dialable(address: &Multiaddr) -> bool {
 
 /// From where this address can be reached.
 pub fn reach(address: &Multiaddr) -> Reach {
-    if is_relayed(address) {
-        return Reach::Relayed;
-    }
     match ip_of(address) {
+        _ if address.iter().next() == Some(Protocol::P2pCircuit) => Reach::PublicRelays,
+        _ if is_relayed(address) => Reach::Relayed,
         Some(ip) if ip.is_loopback() => Reach::Loopback,
+        Some(ip) if !is_link_local(address) && is_vpn(ip) => Reach::Vpn,
         Some(ip) if is_private(ip) => Reach::Private,
         _ => Reach::Public,
     }
+}
+
+/// Whether the node with these addresses borrows public relays.
+pub fn has_public_relays(addresses: &[Multiaddr]) -> bool {
+    addresses.iter().any(|address| reach(address) == Reach::PublicRelays)
 }
 
 /// Whether an address is only valid inside a home, an office or a provider's network.
@@ -156,9 +169,10 @@ pub fn with_peer(address: Multiaddr, peer: PeerId) -> Multiaddr {
 }
 
 /// The relay through which an address leads, and the address of that relay.
-fn relay_of(address: &Multiaddr) -> Option<(PeerId, Multiaddr)> {
+pub(super) fn relay_of(address: &Multiaddr) -> Option<(PeerId, Multiaddr)> {
     let direct = |part: &Protocol<'_>| !matches!(part, Protocol::P2p(_) | Protocol::P2pCircuit);
-    let relay = address.iter().find_map(|part| match part {
+    let mut before = address.iter().take_while(|part| *part != Protocol::P2pCircuit);
+    let relay = before.find_map(|part| match part {
         Protocol::P2p(peer) => Some(peer),
         _ => None,
     });
@@ -189,7 +203,8 @@ pub(super) fn advertised(
         let is_known = match relay_of(&address) {
             Some((relay, _)) => kept.iter().filter_map(relay_of).any(|(known, _)| known == relay),
             None => kept.iter().any(|other| {
-                let is_same_host = !is_relayed(other) && ip_of(other) == ip_of(&address);
+                let is_direct = !is_relayed(other) && !is_relayed(&address);
+                let is_same_host = is_direct && ip_of(other) == ip_of(&address);
                 *other == address || (is_same_host && !is_tcp(&address))
             }),
         };

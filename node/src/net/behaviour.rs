@@ -12,11 +12,16 @@ use libp2p::{StreamProtocol, autonat, dcutr, identify, kad, mdns, ping, relay, u
 use super::config::NetworkConfig;
 use super::error::NetworkError;
 use super::fetch::{self, RawCodec};
+use super::gate::{Gate, Gated};
 use super::{exchange, relays};
 
 /// The name of this node's protocol family, which other nodes see through identify.
 const PROTOCOL_VERSION: &str = "/rumormill/1";
 pub(super) const AGENT_VERSION: &str = concat!("rumormill/", env!("CARGO_PKG_VERSION"));
+
+/// What the name of every node and relay begins with, and what that of a visitor ends with.
+pub(super) const AGENT: &str = "rumormill";
+pub(super) const VISITOR: &str = " (visitor)";
 
 /// Nodes behind routers for which a node of a run relays.
 const RELAYED_MAX: usize = 128;
@@ -28,16 +33,16 @@ pub(super) struct Behaviour {
     pub(super) limits: connection_limits::Behaviour,
     allow: Toggle<allow_block_list::Behaviour<AllowedPeers>>,
     pub(super) block: allow_block_list::Behaviour<BlockedPeers>,
-    pub(super) exchange: exchange::Behaviour,
-    pub(super) fetch: request_response::Behaviour<RawCodec>,
-    pub(super) identify: identify::Behaviour,
+    pub(super) exchange: Gated<exchange::Behaviour>,
+    pub(super) fetch: Gated<request_response::Behaviour<RawCodec>>,
+    pub(super) identify: Gated<identify::Behaviour>,
     ping: ping::Behaviour,
     mdns: Toggle<mdns::tokio::Behaviour>,
     mdns6: Toggle<mdns::tokio::Behaviour>,
     pub(super) kad: Toggle<kad::Behaviour<MemoryStore>>,
     relay_client: Toggle<relay::client::Behaviour>,
     pub(super) relay: Toggle<relay::Behaviour>,
-    dcutr: Toggle<dcutr::Behaviour>,
+    pub(super) dcutr: Toggle<dcutr::Behaviour>,
     upnp: Toggle<upnp::tokio::Behaviour>,
     autonat_client: Toggle<autonat::v2::client::Behaviour>,
     autonat_server: Toggle<autonat::v2::server::Behaviour>,
@@ -52,10 +57,10 @@ pub(super) fn connection_limits(max_peers: u32, max_pending: u32) -> connection_
     connection_limits::Behaviour::new(limits)
 }
 
-/// Tells peers the name of this program, its protocols and its addresses.
-pub(super) fn identify(keypair: &Keypair, agent: &str) -> identify::Behaviour {
+/// Tells peers the name of this program, its protocols and its addresses, and whether it `is_visitor`.
+pub(super) fn identify(keypair: &Keypair, agent: &str, is_visitor: bool) -> identify::Behaviour {
     let config = identify::Config::new(PROTOCOL_VERSION.into(), keypair.public())
-        .with_agent_version(agent.into())
+        .with_agent_version([agent, if is_visitor { VISITOR } else { "" }].concat())
         .with_push_listen_addr_updates(true)
         .with_cache_size(0);
     identify::Behaviour::new(config)
@@ -71,6 +76,7 @@ impl Behaviour {
         keypair: &Keypair,
         config: &NetworkConfig,
         relay_client: Option<relay::client::Behaviour>,
+        gate: &Gate,
     ) -> Result<Self, NetworkError> {
         let local = keypair.public().to_peer_id();
         let exchange = exchange::LinkLimits {
@@ -116,9 +122,9 @@ impl Behaviour {
                 allow
             })),
             block: allow_block_list::Behaviour::default(),
-            exchange: exchange::Behaviour::new(local, exchange),
-            fetch,
-            identify: identify(keypair, AGENT_VERSION),
+            exchange: Gated::unless_borrowed(exchange::Behaviour::new(local, exchange), gate),
+            fetch: Gated::unless_borrowed(fetch, gate),
+            identify: Gated::everywhere(identify(keypair, AGENT_VERSION, config.is_visitor), gate),
             ping: ping::Behaviour::new(ping::Config::new().with_interval(config.ping_interval())),
             mdns: mdns(false)?,
             mdns6: mdns(true)?,

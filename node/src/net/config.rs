@@ -30,6 +30,10 @@ pub struct NetworkConfig {
     pub announce: Vec<Multiaddr>,
     /// Relays to connect to at the start. The node has reservations at up to two relays, these or others.
     pub relays: Vec<Multiaddr>,
+    /// The bootstrap nodes of the public network, if the node borrows relays there. It needs `nat`.
+    pub public: Option<Vec<Multiaddr>>,
+    /// Whether the node only asks something, and is gone soon. It makes no reservation, and others do not note its addresses.
+    pub is_visitor: bool,
     /// Resolve `/dns…` addresses. Turning this off saves a resolver per node.
     #[default(true)]
     pub dns: bool,
@@ -109,6 +113,9 @@ impl NetworkConfig {
         }
         if self.request_len_max > u32::MAX as usize || self.response_len_max > u32::MAX as usize {
             return refuse("request_len_max and response_len_max must be below 4 GiB");
+        }
+        if self.public.is_some() && !self.nat {
+            return refuse("public relays need nat = true");
         }
         if self.requests_max == 0 || self.max_peers == 0 || self.max_pending == 0 {
             return refuse("requests_max, max_peers and max_pending must not be 0");

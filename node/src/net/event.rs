@@ -74,6 +74,13 @@ pub enum NetworkEvent {
         /// The cause.
         reason: String,
     },
+    /// This node has met another one through a public relay, but no direct connection has followed.
+    NoHole {
+        /// The other node.
+        peer: PeerId,
+        /// Time until the next attempt; `None` if the peer is not wanted.
+        retry_in: Option<Duration>,
+    },
     /// An attempt to reach a peer failed.
     DialFailed {
         /// The peer, if its id was known.

@@ -13,6 +13,17 @@ use super::address::{Reach, ip_of, is_relayed, is_same_network, reach, source_fo
 /// The cause of a failed call through a relay to which there is no connection.
 pub(super) const SILENT_RELAY: &str = "the relay does not answer";
 
+/// Why a meeting through a public relay has led to nothing.
+pub const NO_HOLE: &str =
+    "both machines have met through a public relay, but their routers allow no direct connection";
+
+/// What helps two homes that cannot connect, easiest first.
+pub const REMEDIES: &str = "What helps, easiest first:
+  1. Both machines join a VPN such as Tailscale.
+  2. The creator's router forwards a port, such as 4001, and `share` gets --listen 0.0.0.0:4001 --announce PUBLIC-ADDRESS:4001.
+  3. A server runs `rumormill relay`, and `share` gets --relay ADDRESS.
+Then the creator starts `share` again, and sends its new ticket.";
+
 /// The address of the failed dial (the best one, if there were several), the cause and the likely remedy.
 pub(super) fn describe(error: &DialError) -> (Option<Multiaddr>, String, &'static str) {
     match error {
@@ -86,8 +97,11 @@ fn describe_transport(
     let (kind, text) = innermost(error);
     let lower = text.to_lowercase();
     let says = |words: &[&str]| words.iter().any(|word| lower.contains(word));
-    let private = ip_of(address).filter(|_| reach(address) == Reach::Private);
     let is_silent = says(&["timeout", "timed out", "unreachable", "no route"]);
+    if is_silent && reach(address) == Reach::Vpn {
+        return (text, "this address is in a VPN such as Tailscale: are both machines in it?");
+    }
+    let private = ip_of(address).filter(|_| reach(address) == Reach::Private);
     if let Some(ip) = private.filter(|_| is_silent) {
         return (text, private_hint(ip, source_for(ip)));
     }
@@ -132,14 +146,14 @@ fn describe_transport(
 fn private_hint(target: IpAddr, source: Option<IpAddr>) -> &'static str {
     match source {
         None => {
-            "this machine has no route there: check its cable or Wi-Fi; a node in another home needs `--relay ADDRESS` on its side"
+            "this machine has no route there: check its cable or Wi-Fi; a node in another home needs `share --public-relays` on its side"
         }
         Some(source) if is_same_network(source, target) => {
             "if that machine is in this network, check that it is on, and the cables, Wi-Fi and firewalls of both; if it is in another home, \
-            it needs `--relay ADDRESS` and a new ticket"
+            it needs `share --public-relays` and a new ticket"
         }
         Some(_) => {
-            "this address is valid only inside another network: the node there needs `--relay ADDRESS` and a new ticket"
+            "this address is valid only inside another network: the node there needs `share --public-relays` and a new ticket"
         }
     }
 }

@@ -34,7 +34,7 @@
 //! ```
 //!
 //! Frames travel by the protocol in `exchange`, and requests by `fetch`. `redial` decides when to dial again, and
-//! `relays` whether others reach this node through a relay. `transport` holds the layers below. This module does not interpret the bytes. If a peer sends valid frames with
+//! `relays` whether others reach this node through a relay. `public` borrows relays of IPFS. `transport` holds the layers below. This module does not interpret the bytes. If a peer sends valid frames with
 //! wrong contents, the caller must [`Network::ban`] it.
 //!
 //! Every peer that connects, speaks the exchange protocol and is not refused becomes `Connected`, even if Kademlia dialed it or it connected by
@@ -48,29 +48,36 @@ mod event;
 mod exchange;
 mod failure;
 mod fetch;
+mod gate;
 mod heartbeat;
 mod limits;
 mod names;
 mod network;
+mod public;
 mod redial;
 mod relay_server;
 mod relays;
 mod throttle;
 mod transport;
+mod vpn;
 
 #[cfg(test)]
 mod tests;
 
-pub use address::{Reach, ip_of, is_same_network, peer_of, port_of, reach, usable_here, with_peer};
+pub use address::{
+    Reach, has_public_relays, ip_of, is_same_network, peer_of, port_of, reach, usable_here,
+    with_peer,
+};
 pub use config::NetworkConfig;
 pub use error::NetworkError;
 pub use event::{
     Counters, LinkStatus, NetworkEvent, RequestError, RequestId, RespondError, ResponseToken,
 };
 pub use exchange::{DownReason, FrameError, Garbage, SendError};
-pub use failure::reservation_hint;
+pub use failure::{NO_HOLE, REMEDIES, reservation_hint};
 pub use fetch::TooLong;
 pub use libp2p::{Multiaddr, PeerId};
 pub use limits::{allow_oversized, network_limits};
 pub use network::Network;
+pub use public::BOOTSTRAP;
 pub use relay_server::{RelayEvent, RelayServer};

@@ -1,7 +1,7 @@
 //! The network: a libp2p swarm and the interface for its owner.
 
 use std::collections::{BTreeMap, VecDeque};
-use std::num::NonZeroUsize;
+use std::num::{NonZeroU8, NonZeroUsize};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
@@ -9,12 +9,15 @@ use std::time::{Duration, Instant};
 use libp2p::core::transport::ListenerId;
 use libp2p::futures::StreamExt;
 use libp2p::identity::Keypair;
+use libp2p::multiaddr::Protocol;
 use libp2p::request_response::OutboundRequestId;
 use libp2p::swarm::dial_opts::{DialOpts, PeerCondition};
 use libp2p::swarm::{ConnectionId, DialError};
 use libp2p::{Multiaddr, PeerId, Swarm, relay};
 
-use super::address::{advertised, peer_of, with_local_name_resolved, with_peer, without_peer};
+use super::address::{
+    Reach, advertised, peer_of, reach, relay_of, with_local_name_resolved, with_peer, without_peer,
+};
 use super::behaviour::Behaviour;
 use super::config::NetworkConfig;
 use super::error::{NetworkError, listen};
@@ -23,11 +26,14 @@ use super::event::{
 };
 use super::exchange::SendError;
 use super::failure;
+use super::gate::Gate;
+use super::public::Public;
 use super::redial::{AddressSource, DialTarget, Redial};
 use super::relays::Relays;
 use super::transport::{self, ByteCounts};
 
 mod events;
+mod meeting;
 
 /// Shows a message before it is encrypted, with `--log info,sent=trace`. All messages of a run pass here.
 fn trace_sent(kind: &str, bytes: &[u8]) {
@@ -52,6 +58,11 @@ pub struct Network {
     /// Bounded by the connection limits.
     connections: BTreeMap<ConnectionId, Connection>,
     relays: Relays,
+    /// The public network, if this node borrows its relays.
+    public: Option<Public>,
+    gate: Gate,
+    /// No dial begins before this time.
+    ready: Instant,
     /// Whether this node relays for others, because they reach it.
     is_relay: bool,
     /// Whether it may, or must save its traffic.
@@ -68,6 +79,8 @@ struct Connection {
     /// The peer's address, if this node dialed it.
     dialed: Option<Multiaddr>,
     relayed: bool,
+    /// If its relay is borrowed.
+    meeting: Option<meeting::Meeting>,
     /// The last round trip, as measured by a ping.
     round_trip: Option<Duration>,
     established: Instant,
@@ -80,6 +93,11 @@ struct Connection {
 const BANS_MAX: usize = 4096;
 /// Frames of one connection that wait for the owner, in addition to those of one read. libp2p's default.
 const EVENTS_PER_CONNECTION: usize = 8;
+
+/// Addresses of a peer that are dialed at once. A hole needs both ends at the same moment, whatever stale addresses they have.
+const DIALS_AT_ONCE: NonZeroU8 = NonZeroU8::new(32).expect("it is not 0");
+/// Time in which a new node learns its addresses. Only then do its dials come from the listening port, as a hole needs it.
+const LISTENING_TIME: Duration = Duration::from_millis(200);
 
 impl Network {
     /// Builds the swarm and starts to listen. Call it inside a tokio runtime.
@@ -94,10 +112,16 @@ impl Network {
         let (relay_transport, relay) = config.nat.then(|| relay::client::new(local)).unzip();
         let transport =
             transport::build(&keypair, &bytes, config.silence_max, config.dns, relay_transport)?;
-        let behaviour = Behaviour::new(&keypair, &config, relay)?;
+        let public = config
+            .public
+            .clone()
+            .map(|first| Public::new(local, first, !config.is_visitor, &bytes));
+        let (public, gate) = (public.transpose()?, Gate::new(config.public.is_some()));
+        let behaviour = Behaviour::new(&keypair, &config, relay, &gate)?;
         let swarm_config = libp2p::swarm::Config::with_tokio_executor()
             .with_idle_connection_timeout(config.idle_timeout)
             .with_notify_handler_buffer_size(NonZeroUsize::new(8).expect("8 is not 0"))
+            .with_dial_concurrency_factor(DIALS_AT_ONCE)
             .with_per_connection_event_buffer_size(EVENTS_PER_CONNECTION)
             .with_max_negotiating_inbound_streams(16);
         let mut network = Self {
@@ -111,6 +135,9 @@ impl Network {
             next_request: 0,
             connections: BTreeMap::new(),
             relays: Relays::default(),
+            ready: Instant::now() + LISTENING_TIME * u32::from(public.is_some()),
+            public,
+            gate,
             is_relay: false,
             may_relay: true,
             relayed_for: Default::default(),
@@ -122,6 +149,9 @@ impl Network {
         for address in network.config.announce.clone() {
             network.swarm.add_external_address(without_peer(address));
             network.relay_advertised();
+        }
+        if network.public.is_some() && !network.config.is_visitor {
+            network.swarm.add_external_address(Protocol::P2pCircuit.into());
         }
         for relay in network.config.relays.clone() {
             network.want_address(relay);
@@ -142,7 +172,14 @@ impl Network {
                     None => std::future::pending().await,
                 }
             };
+            let found = async {
+                match &mut self.public {
+                    Some(public) => public.next_found().await,
+                    None => std::future::pending().await,
+                }
+            };
             tokio::select! {
+                (peer, far) = found => self.on_found(peer, far),
                 event = self.swarm.select_next_some() => self.on_swarm_event(event),
                 () = timer => self.on_timer(Instant::now()),
             }
@@ -193,7 +230,7 @@ impl Network {
         self.swarm.behaviour_mut().limits.bypass_peer_id(&peer);
         let now = Instant::now();
         let is_new = self.redial.want(DialTarget::Peer(peer), addresses, source, now);
-        if is_new && self.swarm.is_connected(&peer) {
+        if is_new && self.reaches(peer) {
             self.redial.on_connected(peer, now);
         }
     }
@@ -242,7 +279,7 @@ impl Network {
         let (len, max) = (bytes.len(), self.config.request_len_max);
         let error = if len > max {
             RequestError::RequestTooLong { len, max }
-        } else if !self.swarm.is_connected(&peer) {
+        } else if !self.reaches(peer) {
             RequestError::NotConnected
         } else if under_way >= self.config.requests_max {
             RequestError::Busy(under_way)
@@ -330,7 +367,8 @@ impl Network {
         let me = *self.swarm.local_peer_id();
         let with_me = |address: &Multiaddr| with_peer(address.clone(), me);
         let confirmed = self.swarm.external_addresses().map(with_me).collect();
-        advertised(confirmed, self.swarm.listeners().map(with_me).collect())
+        let listening = self.swarm.listeners().filter(|address| !self.gate.is_borrowed(address));
+        advertised(confirmed, listening.map(with_me).collect())
     }
 
     /// The peer id of this node.
@@ -374,13 +412,18 @@ impl Network {
 
     fn next_due(&self) -> Option<Instant> {
         let ban = self.bans.values().min().copied();
-        self.redial.next_due().into_iter().chain(ban).chain(self.relays.next_due()).min()
+        let lookup = self.public.as_ref().and_then(|public| public.places.next_due());
+        let all =
+            [self.redial.next_due(), ban, self.relays.next_due(), lookup, self.next_meeting_end()];
+        all.into_iter().flatten().min().map(|due| due.max(self.ready))
     }
 
     fn on_timer(&mut self, now: Instant) {
         let ended: Vec<PeerId> =
             self.bans.iter().filter(|(_, until)| **until <= now).map(|(peer, _)| *peer).collect();
         ended.into_iter().for_each(|peer| self.lift_ban(peer));
+        self.end_meetings(now);
+        self.public.iter_mut().for_each(|public| public.look_up(now));
         while let Some((relay, address)) = self.relays.take_due(now) {
             let listener = self.swarm.listen_on(address);
             self.relays.on_asked(relay, listener.ok(), now);
@@ -412,7 +455,15 @@ impl Network {
     }
 
     /// Dials only the given addresses. Those that mDNS and Kademlia know were added to them when they were found.
-    fn peer_options(&self, peer: PeerId, mut addresses: Vec<Multiaddr>) -> DialOpts {
+    fn peer_options(&mut self, peer: PeerId, mut addresses: Vec<Multiaddr>) -> DialOpts {
+        let borrows = addresses.extract_if(.., |own| reach(own) == Reach::PublicRelays).count() > 0;
+        if let Some(public) = self.public.as_mut().filter(|_| borrows) {
+            let mut ways = public.places.ways_to(peer, Instant::now());
+            // libp2p gives up the second of two calls at a relay that it is still connecting to.
+            let known = Vec::from_iter(addresses.iter().filter_map(relay_of).map(|own| own.0));
+            ways.retain(|way| relay_of(way).is_some_and(|(relay, _)| !known.contains(&relay)));
+            addresses.append(&mut ways);
+        }
         addresses.retain(|address| !self.is_own(address));
         let options = DialOpts::peer_id(peer)
             .condition(PeerCondition::DisconnectedAndNotDialing)

@@ -75,7 +75,7 @@ impl RelayServer {
         let behaviour = RelayBehaviour {
             limits: connection_limits(peers, 4 * config.max_pending),
             relay,
-            identify: identify(&keypair, AGENT_VERSION),
+            identify: identify(&keypair, AGENT_VERSION, false),
             ping: ping::Behaviour::new(ping::Config::new().with_interval(config.ping_interval())),
             autonat: autonat::v2::server::Behaviour::default(),
         };

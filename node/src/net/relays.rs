@@ -24,10 +24,6 @@ const PAUSE_MAX: Duration = Duration::from_secs(60);
 /// Maximum number of addresses that a relay may name for a reservation. It names them again at each renewal.
 const ADDRESSES_MAX: u32 = 64;
 
-/// Maximum number of bytes of a relayed connection. Small models need it for hours of training; then the nodes connect
-/// again.
-const CIRCUIT_BYTES: u64 = 1 << 30;
-
 /// Limits of a relay with this maximum number of reservations.
 ///
 /// libp2p's defaults are meant for hole punching alone: they cut a connection after two minutes or 128 KiB. Here the
@@ -42,7 +38,8 @@ pub(super) fn limits(reservations: usize) -> relay::Config {
         max_circuits: 4 * reservations,
         max_circuits_per_peer: 16,
         max_circuit_duration: Duration::from_secs(24 * 60 * 60),
-        max_circuit_bytes: CIRCUIT_BYTES,
+        // No limit. Its nodes would only connect again.
+        max_circuit_bytes: 0,
         circuit_src_rate_limiters: Vec::new(),
         ..relay::Config::default()
     };

@@ -15,7 +15,7 @@ use std::task::{Context, Poll, ready};
 use std::time::{Duration, Instant};
 
 use libp2p::core::muxing::{StreamMuxer, StreamMuxerBox, StreamMuxerEvent};
-use libp2p::core::transport::Boxed;
+use libp2p::core::transport::{Boxed, global_only};
 use libp2p::core::upgrade;
 use libp2p::futures::{AsyncRead, AsyncWrite};
 use libp2p::identity::Keypair;
@@ -58,10 +58,7 @@ pub(super) fn build(
     with_dns: bool,
     relay: Option<relay::client::Transport>,
 ) -> Result<Boxed<Connected>, noise::Error> {
-    let noise = noise::Config::new(keypair)?;
-    let mut yamux = yamux::Config::default();
-    yamux.set_max_num_streams(STREAMS_MAX);
-
+    let (noise, yamux) = (noise::Config::new(keypair)?, multiplexer());
     let direct = tcp_and_quic(keypair, counts, silence_max, &noise, &yamux);
     let direct = if with_dns { WithNames::new(direct).boxed() } else { direct };
     Ok(match relay {
@@ -77,6 +74,23 @@ pub(super) fn build(
         }
         None => direct,
     })
+}
+
+/// Builds a transport that dials only public addresses. So strangers cannot make it call the machines of a home.
+pub(super) fn to_public_hosts(
+    keypair: &Keypair,
+    counts: &Arc<ByteCounts>,
+    silence_max: Duration,
+) -> Result<Boxed<Connected>, noise::Error> {
+    let (noise, yamux) = (noise::Config::new(keypair)?, multiplexer());
+    let direct = tcp_and_quic(keypair, counts, silence_max, &noise, &yamux);
+    Ok(WithNames::new(global_only::Transport::new(direct).boxed()).boxed())
+}
+
+fn multiplexer() -> yamux::Config {
+    let mut yamux = yamux::Config::default();
+    yamux.set_max_num_streams(STREAMS_MAX);
+    yamux
 }
 
 fn tcp_and_quic(

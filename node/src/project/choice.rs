@@ -1,13 +1,12 @@
 //! Which files of a folder are offered to friends, and which never are.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io::Read;
-use std::path::{Path, PathBuf};
-use std::process::{Command, Stdio};
+use std::path::{Component, Path, PathBuf};
 
 use anyhow::{Context, Result, ensure};
 
-use super::listing::{Entry, FILES_MAX, FORBIDDEN_FOLDERS, is_plain};
+use super::listing::{Entry, FILES_MAX, FORBIDDEN_FOLDERS, LACKING_MAX, Listing, is_plain};
 use crate::storage::identity;
 use crate::system::is_executable;
 
@@ -19,6 +18,30 @@ const SECRET: &str = ".env .env.* *.env .envrc *.key *.pem *.p12 *.pfx id_rsa* i
 const KEY_MARK: &[u8] = b" PRIVATE KEY-----\n";
 const KEY_MARK_WITHIN: u64 = 128;
 
+/// A folder with one of these is a virtual environment.
+const ENVIRONMENT_MARKS: [&str; 2] = ["pyvenv.cfg", "conda-meta"];
+
+/// Why something is never sent.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, derive_more::Display)]
+pub(crate) enum Why {
+    #[display("a link out of the folder")]
+    Outside,
+    #[display("a link without a target; with git-annex, `git annex get` fetches it")]
+    NoTarget,
+    #[display("a virtual environment, or a folder of git or Python")]
+    OfTools,
+    #[display("may be secret")]
+    Secret,
+    #[display("a node's data directory")]
+    OfNode,
+    #[display("its name is not UTF-8; rename it")]
+    NotText,
+    #[display("its name has a sign that hides text or that other systems forbid; rename it")]
+    OddName,
+    #[display("neither a file nor a folder")]
+    Special,
+}
+
 /// Some files of a folder.
 #[derive(Debug, Default)]
 pub(crate) struct Choice {
@@ -26,21 +49,21 @@ pub(crate) struct Choice {
     root: PathBuf,
     /// The files by their paths.
     pub(crate) files: BTreeMap<String, Entry>,
+    /// The empty folders.
+    folders: BTreeSet<String>,
     /// What is never sent, and why.
-    pub(crate) withheld: BTreeMap<String, &'static str>,
+    pub(crate) withheld: BTreeMap<String, Why>,
 }
 
-/// The files that git tracks in a folder, and those that it neither tracks nor ignores. `None` without git.
-pub(crate) fn known_to_git(folder: &Path) -> Option<[Vec<PathBuf>; 2]> {
-    let list = |flags: [&str; 2]| {
-        let mut git = Command::new("git");
-        git.args(["ls-files", "-z"]).args(flags).current_dir(folder).stdin(Stdio::null());
-        let listed = git.output().ok().filter(|output| output.status.success())?.stdout;
-        Some(Vec::from_iter(
-            String::from_utf8_lossy(&listed).split_terminator('\0').map(PathBuf::from),
-        ))
-    };
-    Some([list(["--cached", "--recurse-submodules"])?, list(["--others", "--exclude-standard"])?])
+/// A path as a listing has it.
+fn listed(path: &Path) -> String {
+    Vec::from_iter(path.iter().map(|name| name.to_string_lossy())).join("/")
+}
+
+/// Whether git-annex keeps a file's bytes at this path. DataLad does so, too.
+fn is_annexed(real: &Path) -> bool {
+    let in_git = Vec::from_iter(real.iter().skip_while(|name| *name != ".git"));
+    in_git.windows(2).any(|names| names == ["annex", "objects"]) && real.is_file()
 }
 
 fn is_secret(name: &str) -> bool {
@@ -63,7 +86,7 @@ fn has_private_key(path: &Path) -> bool {
 impl Choice {
     /// None of the files of this folder yet.
     pub(crate) fn within(folder: &Path) -> Result<Choice> {
-        let root = folder.canonicalize().with_context(|| folder.display().to_string())?;
+        let root = dunce::canonicalize(folder).with_context(|| folder.display().to_string())?;
         Ok(Choice { root, ..Choice::default() })
     }
 
@@ -72,17 +95,117 @@ impl Choice {
         &self.root
     }
 
+    /// A path of the user, relative to the root, if it lies there. The root may be reached through links; those within it stay.
+    pub(crate) fn inner(&self, path: &Path) -> Option<PathBuf> {
+        let is_root =
+            |above: &&Path| dunce::canonicalize(above).is_ok_and(|real| real == self.root);
+        let start = path.ancestors().filter(|_| path.is_absolute()).filter(is_root).last();
+        let inner = start.map_or(Some(path), |start| path.strip_prefix(start).ok())?;
+        let parts = inner.components().filter(|part| *part != Component::CurDir);
+        parts.map(|part| matches!(part, Component::Normal(_)).then_some(part)).collect()
+    }
+
+    /// What a listing would call a path of the user.
+    pub(crate) fn name_of(&self, path: &Path) -> Option<String> {
+        self.inner(path).as_deref().map(listed)
+    }
+
+    /// Whether this file is chosen, or anything in this folder.
+    pub(crate) fn has(&self, path: &str) -> bool {
+        self.files.keys().chain(&self.folders).any(|own| Path::new(own).starts_with(path))
+    }
+
     /// Adds a file, or all files of a folder. Its path is relative to the root. One that does not exist is passed over.
     pub(crate) fn add(&mut self, path: &Path) -> Result<()> {
         self.walk(path, &mut Vec::new())
     }
 
+    /// Adds a file or a folder that the user has named.
+    pub(crate) fn include(&mut self, path: &Path) -> Result<()> {
+        ensure!(path.exists(), "there is no such file or folder");
+        let inner = self.inner(path);
+        self.add(&inner.context(
+            "only what lies in this folder is sent; move it here, and name it without `..`",
+        )?)
+    }
+
+    /// Adds the files that git tracks. A tracked link may lead to others, which git may even ignore. Those become `unsure`.
+    pub(crate) fn add_tracked(&mut self, tracked: &[PathBuf], unsure: &mut Choice) -> Result<()> {
+        let all = BTreeSet::from_iter(tracked.iter().map(|path| self.root.join(path)));
+        for path in tracked {
+            let has_link = path.ancestors().any(|above| self.root.join(above).is_symlink());
+            if !has_link && !self.root.join(path).is_dir() {
+                self.add(path)?;
+                continue;
+            }
+            let mut behind = Choice { root: self.root.clone(), ..Choice::default() };
+            behind.add(path)?;
+            self.withheld.append(&mut behind.withheld);
+            for (name, entry) in behind.files {
+                let real = dunce::canonicalize(self.root.join(&name)).unwrap_or_default();
+                let is_tracked = all.contains(&real) || is_annexed(&real);
+                if is_tracked { &mut *self } else { &mut *unsure }.files.insert(name, entry);
+            }
+        }
+        Ok(())
+    }
+
+    /// Takes the `unsure` files that an earlier project has had, or `all` of its files that still exist.
+    pub(crate) fn keep(&mut self, earlier: &Listing, unsure: &mut Choice, all: bool) -> Result<()> {
+        for Entry { path, .. } in &earlier.files {
+            self.files.extend(unsure.files.remove_entry(path));
+            if all && !self.files.contains_key(path) && self.root.join(path).is_file() {
+                self.add(path.as_ref())?;
+            }
+        }
+        // A script may have filled them.
+        let is_there = |path: &&String| self.root.join(path).is_dir();
+        self.folders.extend(earlier.folders.iter().filter(is_there).cloned());
+        Ok(())
+    }
+
+    /// Those of these paths that are not chosen, and that a script might need.
+    pub(crate) fn missed(&self, paths: &[PathBuf]) -> impl Iterator<Item = String> {
+        let is_by_product = |name: &str| {
+            name.split('/').any(|name| name.starts_with('.'))
+                || [".pyc", ".egg-info", ".log"].iter().any(|end| name.ends_with(end))
+        };
+        let is_needed = move |path: &&PathBuf| {
+            let why = self.objection(path, &self.root.join(path));
+            why.is_none() && !is_by_product(&listed(path))
+        };
+        // A look at each chosen file for each of very many paths would take long.
+        let needed = paths.iter().filter(is_needed).map(|path| listed(path));
+        needed
+            .filter(|name| !self.files.contains_key(name))
+            .take(LACKING_MAX)
+            .filter(|name| !self.has(name))
+    }
+
+    /// The list of these files, without hashes yet. Friends are told what is withheld, except for the names of secrets.
+    pub(crate) fn into_listing(self, command: Vec<String>) -> Listing {
+        let is_told = |why: &Why| ![Why::Secret, Why::OfNode, Why::OfTools].contains(why);
+        let lacking = self.withheld.iter().filter(|(_, why)| is_told(why)).take(LACKING_MAX);
+        Listing {
+            command,
+            lacking: lacking.map(|(path, _)| rumormill::data::excerpt(path)).collect(),
+            files: self.files.into_values().collect(),
+            folders: self.folders.into_iter().collect(),
+            ..Listing::default()
+        }
+    }
+
     /// `above` has the folders that lead here, so that links cannot lead in a circle.
     fn walk(&mut self, path: &Path, above: &mut Vec<PathBuf>) -> Result<()> {
-        let Ok(real) = self.root.join(path).canonicalize() else { return Ok(()) };
-        let name = Vec::from_iter(path.iter().map(|name| name.to_string_lossy())).join("/");
+        let (whole, name) = (self.root.join(path), listed(path));
+        let Ok(real) = dunce::canonicalize(&whole) else {
+            self.withheld.extend(whole.is_symlink().then_some((name, Why::NoTarget)));
+            return Ok(());
+        };
         if let Some(why) = self.objection(path, &real) {
-            self.withheld.extend((!why.is_empty()).then_some((name, why)));
+            // Nobody misses these within a folder.
+            let is_named = above.is_empty() || why != Why::OfTools;
+            self.withheld.extend(is_named.then_some((name, why)));
         } else if real.is_file() {
             let about = real.metadata().with_context(|| name.clone())?;
             let entry = Entry {
@@ -92,43 +215,49 @@ impl Choice {
             };
             self.files.insert(name, entry);
             ensure!(
-                self.files.len() <= FILES_MAX,
+                self.files.len() + self.folders.len() <= FILES_MAX,
                 "a project has at most {FILES_MAX} files; put the data into archives"
             );
-        } else if real.is_dir() && !above.contains(&real) {
+        } else if !above.contains(&real) {
             let entries =
                 real.read_dir().with_context(|| format!("cannot read the folder {name}"))?;
+            let count = |own: &Choice| own.files.len() + own.folders.len();
+            let before = count(self);
             above.push(real);
             entries
                 .flatten()
                 .try_for_each(|entry| self.walk(&path.join(entry.file_name()), above))?;
             above.pop();
+            let mut within = self.files.range(format!("{name}/")..format!("{name}0"));
+            if count(self) == before && within.next().is_none() && !name.is_empty() {
+                self.folders.insert(name);
+            }
         }
         Ok(())
     }
 
-    /// Why what is at `path`, and really at `real`, is never sent. The reason is empty for what nobody would miss.
-    fn objection(&self, path: &Path, real: &Path) -> Option<&'static str> {
-        let Ok(inner) = real.strip_prefix(&self.root) else {
-            return Some("a link out of the folder");
-        };
+    /// Why what is at `path`, and really at `real`, is never sent.
+    fn objection(&self, path: &Path, real: &Path) -> Option<Why> {
+        let linked = self.root.join(path);
+        let place = if is_annexed(real) { &linked } else { real };
+        let Ok(inner) = place.strip_prefix(&self.root) else { return Some(Why::Outside) };
         let names = || path.iter().chain(inner).map(|name| name.to_string_lossy());
-        let folders = || real.ancestors().take_while(|folder| *folder != self.root);
-        let is_in = |marker: &str| folders().any(|folder| folder.join(marker).is_file());
-        let is_named = |text: Option<&str>| {
-            text.is_some_and(|text| {
-                text.is_empty() || is_plain(&text.replace(std::path::MAIN_SEPARATOR, "/"))
-            })
-        };
-        if names().any(|name| FORBIDDEN_FOLDERS.contains(&&*name)) || is_in("pyvenv.cfg") {
-            Some("")
+        let folders = || place.ancestors().take_while(|folder| *folder != self.root);
+        let is_in = |marker: &str| folders().any(|folder| folder.join(marker).exists());
+        let is_of_tools = names().any(|name| FORBIDDEN_FOLDERS.contains(&&*name));
+        if is_of_tools || ENVIRONMENT_MARKS.into_iter().any(is_in) {
+            Some(Why::OfTools)
         } else if names().any(|name| is_secret(&name)) || (real.is_file() && has_private_key(real))
         {
-            Some("may be secret")
+            Some(Why::Secret)
         } else if is_in(identity::FILE_NAME) || self.root.join(identity::FILE_NAME).is_file() {
-            Some("a node's data directory")
+            Some(Why::OfNode)
+        } else if path.to_str().is_none() {
+            Some(Why::NotText)
+        } else if path != Path::new("") && !is_plain(&listed(path)) {
+            Some(Why::OddName)
         } else {
-            (!is_named(path.to_str())).then_some("its name does not work on all systems")
+            (!real.is_file() && !real.is_dir()).then_some(Why::Special)
         }
     }
 }

@@ -1,131 +1,261 @@
 //! The Python with which a friend runs a project. `uv` installs the packages that the project names, with the PyTorch that fits the device.
 
 use std::io::stderr;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
 use anyhow::{Context, Result, bail, ensure};
 
 use super::Project;
-use super::listing::Listing;
+use super::packages::{Packages, for_any_device, locked_versions};
 use crate::script::Workplace;
+use crate::script::tail::Tail;
 use crate::storage::file::write_atomically;
+use crate::system::{PROGRAMS, find_program, give_to_owner};
 
 /// What every script needs.
 const ALWAYS: [&str; 2] = ["torch", "numpy"];
 
-/// The file of an environment that has the hash of the project for which it is complete.
+/// The file of an environment that says for which project and which build of PyTorch it is complete.
 const COMPLETE: &str = "rumormill-project";
+
+/// The variable with which a user chooses that build.
+const BACKEND: &str = "UV_TORCH_BACKEND";
 
 const INSTALL_UV: &str =
     "install uv, such as with `pip install uv`, and run the same command again";
 
-/// The project's files that name packages.
-pub(crate) fn sources(project: &Project) -> Vec<&str> {
-    let Listing { command, .. } = &project.listing;
-    let has_line = |path: &str, wanted: &str| {
-        let text = || std::fs::read_to_string(project.root().join(path)).unwrap_or_default();
-        project.listing.has(path) && text().lines().any(|line| line.trim_end() == wanted)
-    };
-    let scripts = command.iter().map(String::as_str);
-    let inline = scripts.filter(|word| word.ends_with(".py") && has_line(word, "# /// script"));
-    let pyproject = Some("pyproject.toml").filter(|path| has_line(path, "[project]"));
-    let requirements = Some("requirements.txt").filter(|path| project.listing.has(path));
-    inline.chain(pyproject).chain(requirements).collect()
+/// A program that prints the device that PyTorch can use. A build may see a card, and still lack its kernels.
+const DEVICE: &str = "
+import torch, numpy
+try:
+    if torch.cuda.is_available():
+        print(torch.ones(1, device='cuda').add(1).item() and 'the GPU ' + torch.cuda.get_device_name())
+    else:
+        print('the GPU of this Mac' if torch.backends.mps.is_available() else 'only the CPU')
+except Exception:
+    print('only the CPU')
+";
+
+/// A project has no `.git` at a friend, so tools that take a version from there get this one.
+const VERSION: &str = "0.0.0";
+const VERSION_VARIABLES: [&str; 3] =
+    ["PDM_BUILD_SCM_VERSION", "POETRY_DYNAMIC_VERSIONING_BYPASS", "UV_DYNAMIC_VERSIONING_BYPASS"];
+
+/// What a command prints, if it ends well.
+fn output(command: &mut Command) -> Option<String> {
+    let output = command.stdin(Stdio::null()).output().ok()?;
+    output.status.success().then(|| String::from_utf8_lossy(&output.stdout).trim().to_owned())
 }
 
-/// Whether a program of this machine ends well.
-fn succeeds(program: &str, words: &[&str]) -> bool {
-    let mut command = Command::new(program);
-    command.args(words).stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::null());
-    command.status().is_ok_and(|status| status.success())
+/// Says which device a Python's PyTorch can use. Returns whether it misses a card, or `None` if there is no PyTorch.
+fn tell_device(python: &mut Command) -> Option<bool> {
+    let device = output(python.args(["-c", DEVICE]))?;
+    let misses = !device.contains("GPU") && output(Command::new("nvidia-smi").arg("-L")).is_some();
+    match misses {
+        false => say!("PyTorch sees {device} here"),
+        true => say!(
+            "warning: this machine has an NVIDIA card, but its PyTorch can use only the CPU. If uv has installed it, choose another \
+             build, such as with {BACKEND}=cu126, and run the same command again"
+        ),
+    }
+    Some(misses)
 }
 
-/// Where and how this command runs the project. It may install packages, so the user must have agreed.
-pub(crate) fn prepare(project: &Project, command: &mut [String]) -> Result<Workplace> {
+/// Where and how this command runs the project. It may install packages, so the user must have agreed. `tail` gets the lines of uv.
+pub(crate) fn prepare(project: &Project, command: &mut [String], tail: &Tail) -> Result<Workplace> {
     let whole = |path: &Path| std::path::absolute(path).with_context(|| path.display().to_string());
     let (folder, environment) =
         (whole(project.root())?, whole(&project.folder().join("environment"))?);
-    let (sources, has_uv) = (sources(project), succeeds("uv", &["--version"]));
-    let is_complete =
-        std::fs::read_to_string(environment.join(COMPLETE)).is_ok_and(|hash| hash == project.hash);
+    let packages = Packages::of(&project.listing, &folder);
+    let has_uv = output(Command::new("uv").arg("--version")).is_some();
+    let place = Workplace { folder, environment: None, programs: None, tail: tail.clone() };
     if command[0] == "uv" {
         ensure!(has_uv, "the project's command needs uv; {INSTALL_UV}");
-        return Ok(Workplace { folder, environment: None });
-    }
-    if is_complete {
-        return Ok(Workplace { folder, environment: Some(environment) });
-    }
-    let has_all =
-        |python: &&str| succeeds(python, &["-c", &format!("import {}", ALWAYS.join(", "))]);
-    let is_own_enough = sources.is_empty() || !has_uv;
-    if let Some(python) =
-        is_own_enough.then(|| ["python", "python3"].into_iter().find(has_all)).flatten()
-    {
-        if !sources.is_empty() {
-            say!(
-                "note: without uv, your own Python runs the project. If it lacks a package of {}, {INSTALL_UV}",
-                sources.join(" or ")
-            );
+        // With flags, or with a script's own metadata, uv would make another environment than this one.
+        if packages.sources == ["pyproject.toml"]
+            && !command.iter().take(3).any(|word| word.starts_with('-'))
+        {
+            let uv = Uv { place: &place, environment: None, packages: &packages };
+            if uv.run(&["sync", "--inexact"], &[])? {
+                tell_device(Command::new("uv").args(["run", "python"]).current_dir(&place.folder));
+            }
         }
+        return Ok(place);
+    }
+    let (python, note) = (environment.join(PROGRAMS).join("python"), environment.join(COMPLETE));
+    let (backend, noted) = (
+        std::env::var(BACKEND).unwrap_or_default(),
+        std::fs::read_to_string(&note).unwrap_or_default(),
+    );
+    let (hash, built_for) = noted.split_once(' ').unwrap_or((&noted, ""));
+    let is_built = backend.is_empty() || backend == built_for;
+    if hash != project.hash || !is_built {
+        if (packages.sources.is_empty() || !has_uv)
+            && let Some(place) = with_own_python(project, command, &packages, &place)?
+        {
+            return Ok(place);
+        }
+        let paths = packages.sources.iter().map(|path| place.folder.join(path));
+        let more =
+            String::from_iter(paths.map(|own| format!(", and the packages of {}", own.display())));
+        ensure!(
+            has_uv,
+            "the project needs a Python with torch and numpy{more}; install these, or {INSTALL_UV}"
+        );
+        if hash.is_empty() || !is_built {
+            // uv would keep any PyTorch that is there.
+            let _ = std::fs::remove_dir_all(&environment);
+        }
+        Uv { place: &place, environment: Some(&environment), packages: &packages }.install()?;
+        write_atomically(
+            &note,
+            format!("{} {}", project.hash, if is_built { built_for } else { &backend }),
+        )?;
+    }
+    if tell_device(&mut Command::new(python)) == Some(true) && backend.is_empty() {
+        // Its download may only have failed.
+        let _ = std::fs::remove_file(&note);
+    }
+    Ok(Workplace {
+        programs: Some(environment.join(PROGRAMS)),
+        environment: Some(environment),
+        ..place
+    })
+}
+
+/// The place with the user's own Python, if that has PyTorch.
+fn with_own_python(
+    project: &Project,
+    command: &mut [String],
+    packages: &Packages,
+    place: &Workplace,
+) -> Result<Option<Workplace>> {
+    let path = Vec::from_iter(std::env::split_paths(&std::env::var_os("PATH").unwrap_or_default()));
+    let has_all = |name: &&str| {
+        tell_device(&mut Command::new(find_program(name, &place.folder, &path))).is_some()
+    };
+    let Some(python) = ["python", "python3"].into_iter().find(has_all) else { return Ok(None) };
+    if !packages.sources.is_empty() {
+        say!(
+            "note: without uv, your own Python runs the project. If it lacks a package of {}{}, {INSTALL_UV}",
+            packages.sources.join(" or "),
+            packages
+                .lock
+                .as_ref()
+                .map(|lock| format!(", or for the versions of {lock}"))
+                .unwrap_or_default()
+        );
+    }
+    let mut programs: Option<PathBuf> = None;
+    if python != "python" {
         command
             .iter_mut()
             .take(1)
             .filter(|word| *word == "python")
             .for_each(|word| *word = python.into());
-        return Ok(Workplace { folder, environment: None });
+        // A shell script of the project calls it by the other name, too.
+        let folder = programs.insert(std::path::absolute(project.folder().join("programs"))?);
+        std::fs::create_dir_all(&folder).with_context(|| folder.display().to_string())?;
+        write_atomically(&folder.join("python"), format!("#!/bin/sh\nexec {python} \"$@\"\n"))?;
+        give_to_owner(&folder.join("python"))?;
     }
-    if !has_uv {
-        let more = String::from_iter(
-            sources
-                .iter()
-                .map(|path| format!(", and the packages of {}", folder.join(path).display())),
-        );
-        bail!(
-            "the project needs a Python with torch and numpy{more}; install these, or {INSTALL_UV}"
-        );
-    }
-    install(&folder, &environment, &sources)?;
-    write_atomically(&environment.join(COMPLETE), &project.hash)?;
-    Ok(Workplace { folder, environment: Some(environment) })
+    Ok(Some(Workplace { programs, ..place.clone() }))
 }
 
-fn install(folder: &Path, environment: &Path, sources: &[&str]) -> Result<()> {
-    say!("uv installs the project's packages into {}", environment.display());
-    let uv = |words: &[&str]| -> Result<bool> {
+/// uv, at work for a project.
+struct Uv<'a> {
+    place: &'a Workplace,
+    /// `None` for the one that uv chooses.
+    environment: Option<&'a Path>,
+    packages: &'a Packages,
+}
+
+impl Uv<'_> {
+    /// Runs uv with these further variables. Returns whether it has ended well.
+    fn run(&self, words: &[&str], variables: &[(&str, &str)]) -> Result<bool> {
         let mut command = Command::new("uv");
-        command
-            .args(words)
-            .arg(environment)
-            .current_dir(folder)
-            .stdin(Stdio::null())
-            .stdout(stderr());
-        Ok(command.env_remove("RUMORMILL_TICKET").status().context("cannot start uv")?.success())
-    };
-    let names_python =
-        sources.contains(&"pyproject.toml") || folder.join(".python-version").exists();
-    let python: &[&str] = if names_python { &[] } else { &["--python", ">=3.10"] };
-    let is_package = sources.contains(&"pyproject.toml")
-        && std::fs::read_to_string(folder.join("pyproject.toml"))
-            .is_ok_and(|text| text.contains("[build-system]"));
-    let mut words = [&["pip", "install"][..], &ALWAYS].concat();
-    words.extend(sources.iter().flat_map(|path| ["--requirements", path]));
-    words.extend(is_package.then_some("--editable=."));
-    // The index of PyTorch has a build for each device. A user may have chosen one, or may reach only a mirror of PyPI.
-    let for_device = || {
-        match std::env::var_os("UV_TORCH_BACKEND") {
-        Some(_) => Ok(false),
-        None => uv(&[&words[..], &["--torch-backend=auto", "--python"]].concat()).inspect(|has_worked| {
-            if !has_worked {
-                say!("warning: uv has not installed the PyTorch for this device, so it tries the usual one");
-            }
-        }),
+        command.args(words).current_dir(&self.place.folder).env_remove("RUMORMILL_TICKET");
+        command.envs(variables.iter().copied()).envs(VERSION_VARIABLES.map(|name| (name, VERSION)));
+        if let Some(name) = &self.packages.name {
+            let name = name.to_ascii_uppercase().replace(['-', '.'], "_");
+            command.env(format!("SETUPTOOLS_SCM_PRETEND_VERSION_FOR_{name}"), VERSION);
+        }
+        if let Some(environment) = self.environment {
+            command.env("VIRTUAL_ENV", environment).env("UV_PROJECT_ENVIRONMENT", environment);
+            command.env_remove("UV_SYSTEM_PYTHON").env_remove("UV_PYTHON");
+        }
+        command.stdin(Stdio::null()).stdout(stderr()).stderr(Stdio::piped());
+        let mut child = command.spawn().context("cannot start uv")?;
+        child.stderr.take().into_iter().for_each(|output| self.place.tail.pass_on(output));
+        Ok(child.wait().context("uv")?.success())
     }
-    };
-    ensure!(
-        uv(&[&["venv", "--allow-existing"], python].concat())?
-            && (for_device()? || uv(&[&words[..], &["--python"]].concat())?),
-        "uv could not install the project's packages; its lines above say why. To use a Python of your own, put its command after --"
-    );
-    Ok(())
+
+    /// Writes the locked versions as a requirements file, and returns its path. `None` without a lock.
+    fn locked(&self, environment: &Path) -> Result<Option<String>> {
+        let Some(lock) = &self.packages.lock else { return Ok(None) };
+        let path = environment.with_file_name("locked.txt");
+        let name = path.to_str().context("the path of the data directory is not UTF-8")?;
+        let requirements = if self.packages.is_locked_by_uv() {
+            let mut words =
+                vec!["export", "--frozen", "--quiet", "--no-hashes", "--output-file", name];
+            match lock.strip_suffix(".py.lock") {
+                Some(_) => words.extend(["--script", lock.trim_end_matches(".lock")]),
+                None => words.push("--no-emit-project"),
+            }
+            ensure!(self.run(&words, &[])?, "uv cannot read {lock}; its lines above say why");
+            std::fs::read_to_string(&path).with_context(|| name.to_owned())?
+        } else {
+            let text = std::fs::read_to_string(self.place.folder.join(lock));
+            locked_versions(&text.with_context(|| lock.clone())?).with_context(|| lock.clone())?
+        };
+        write_atomically(&path, for_any_device(&requirements))?;
+        Ok(Some(name.to_owned()))
+    }
+
+    fn install(&self) -> Result<()> {
+        const FAILED: &str = "uv could not install the project's packages; its lines above say why. To use a Python of your own, put its command after --";
+        let (environment, packages) = (self.environment.context("no environment")?, self.packages);
+        let versions = packages.lock.as_ref().map(|lock| format!(", in the versions of {lock},"));
+        say!(
+            "uv installs the project's packages{} into {}",
+            versions.unwrap_or_default(),
+            environment.display()
+        );
+        let mut words = vec!["venv", "--allow-existing"];
+        words.extend(packages.python.iter().flat_map(|versions| ["--python", versions]));
+        words.push(environment.to_str().context("the path of the data directory is not UTF-8")?);
+        ensure!(self.run(&words, &[])?, FAILED);
+
+        let (locked, is_whole) = (self.locked(environment)?, packages.is_locked_by_uv());
+        let kind = if is_whole { "--requirements" } else { "--constraints" };
+        let locked = Vec::from_iter(locked.iter().flat_map(|path| [kind, path]));
+        let sources =
+            packages.sources.iter().filter(|path| !is_whole || *path == "requirements.txt");
+        let mut words = [&["pip", "install"][..], &ALWAYS, &locked].concat();
+        words.extend(sources.flat_map(|path| ["--requirements", path]));
+        // The index of PyTorch has a build for each device. A user may have chosen one, or may reach only a mirror of PyPI.
+        let is_chosen = std::env::var_os(BACKEND).is_some();
+        if is_chosen || !self.run(&[&words[..], &["--torch-backend=auto"]].concat(), &[])? {
+            if !is_chosen {
+                say!("uv tries again, with the usual build of PyTorch");
+            }
+            // The lock knows the index of each package.
+            let as_locked = || match packages.lock.as_deref() {
+                Some("uv.lock") => self.run(&["sync", "--frozen", "--no-install-project"], &[]),
+                _ => Ok(false),
+            };
+            if !self.run(&words, &[])? && !as_locked()? {
+                bail!(FAILED);
+            }
+        }
+        let mut own = vec!["pip", "install", "--editable=."];
+        own.extend(if is_whole { &["--no-deps"][..] } else { &locked });
+        if packages.is_package && !self.run(&own, &[("SETUPTOOLS_SCM_PRETEND_VERSION", VERSION)])? {
+            say!(
+                "warning: the project itself is not installed as a package; its script may still run"
+            );
+        }
+        Ok(())
+    }
 }

@@ -4,11 +4,12 @@
 //! a link or a device. The *packed* files come first: they are small, holders keep a copy of them, and a friend can read them before
 //! it answers.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use anyhow::{Context, Result, ensure};
 use rumormill::data::excerpt;
 use serde::{Deserialize, Serialize};
+use unicode_normalization::UnicodeNormalization;
 
 /// Number of bytes in a piece of any file that nodes fetch from each other.
 pub const PIECE_LEN: usize = 1 << 20;
@@ -23,6 +24,12 @@ pub(super) const BYTES_MAX: u64 = 512 << 30;
 /// Maximum number of bytes in all packed files.
 pub(super) const PACKED_LEN_MAX: u64 = 32 << 20;
 
+/// Maximum number of withheld files that are named.
+pub(crate) const LACKING_MAX: usize = 30;
+
+/// The signs that Windows forbids in names, besides the backslash.
+const SIGNS_OF_WINDOWS: &str = r#":*?"<>|"#;
+
 /// Maximum length of a path, and of a command with all its words, in bytes.
 const PATH_LEN_MAX: usize = 1024;
 const COMMAND_LEN_MAX: usize = 4096;
@@ -31,7 +38,7 @@ const COMMAND_LEN_MAX: usize = 4096;
 pub(super) const FORBIDDEN_FOLDERS: [&str; 2] = [".git", "__pycache__"];
 
 /// A project's command and files.
-#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Listing {
     /// The training command, which runs in the project's folder.
@@ -42,6 +49,12 @@ pub struct Listing {
     pub packed: usize,
     /// The BLAKE3 hashes of all pieces of the stream, one after the other, hexadecimal.
     pub pieces: String,
+    /// The empty folders. A script may save into them.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub folders: Vec<String>,
+    /// Names of files that belong to the project, but cannot be sent.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub lacking: Vec<String>,
 }
 
 /// A file of a project.
@@ -57,10 +70,25 @@ pub struct Entry {
     pub is_executable: bool,
 }
 
-/// Whether a character could hide or reorder text in a terminal.
-fn is_deceptive(letter: char) -> bool {
-    letter.is_control()
-        || matches!(letter, '\u{200b}'..='\u{200f}' | '\u{2028}'..='\u{202e}' | '\u{2066}'..='\u{2069}')
+/// Whether a text could hide or reorder text in a terminal. Joiners belong to the spelling of Persian and of Indic scripts.
+fn is_deceptive(text: &str) -> bool {
+    let before = ['.'].into_iter().chain(text.chars());
+    before.zip(text.chars()).any(|(before, letter)| match letter {
+        '\u{200c}' | '\u{200d}' => before.is_ascii(),
+        '\u{200b}'..='\u{200f}' | '\u{2028}'..='\u{202e}' | '\u{2066}'..='\u{2069}' => true,
+        _ => letter.is_control(),
+    })
+}
+
+/// Whether a file is code, which a friend should read first.
+pub(super) fn is_code(path: &str) -> bool {
+    [".py", ".sh", ".toml", ".lock", "requirements.txt"].iter().any(|end| path.ends_with(end))
+}
+
+/// Whether Windows cannot have a file at this path.
+fn is_forbidden_on_windows(path: &str) -> bool {
+    path.contains(|sign| SIGNS_OF_WINDOWS.contains(sign))
+        || path.split('/').any(is_alias_on_windows)
 }
 
 /// Whether Windows takes a name for a device, or for the short name of a forbidden folder.
@@ -77,17 +105,16 @@ fn is_alias_on_windows(name: &str) -> bool {
 
 /// Whether a path leads to a file within the project's folder, on this system.
 pub(super) fn is_plain(path: &str) -> bool {
-    let special = if cfg!(windows) { r#"\:*?"<>|"# } else { r"\" };
     let is_name = |name: &str| {
         // Windows drops dots and blanks at the end of a name.
         let name = name.trim_end_matches(['.', ' ']);
-        let is_alias = cfg!(windows) && is_alias_on_windows(name);
         (1..256).contains(&name.len())
             && !FORBIDDEN_FOLDERS.iter().any(|folder| name.eq_ignore_ascii_case(folder))
-            && !is_alias
-            && !name.contains(|letter| special.contains(letter) || is_deceptive(letter))
     };
-    path.len() <= PATH_LEN_MAX && path.split('/').all(is_name)
+    let is_odd = path.contains('\\')
+        || is_deceptive(path)
+        || (cfg!(windows) && is_forbidden_on_windows(path));
+    path.len() <= PATH_LEN_MAX && !is_odd && path.split('/').all(is_name)
 }
 
 impl Listing {
@@ -97,16 +124,18 @@ impl Listing {
     /// It is malformed, exceeds a limit, or has a path that leads out of its folder.
     pub fn parse(bytes: &[u8]) -> Result<Listing> {
         let listing: Listing = serde_json::from_slice(bytes).context("it is no list of files")?;
-        let Listing { command, files, packed, pieces } = &listing;
+        let Listing { command, files, packed, pieces, folders, lacking } = &listing;
         ensure!(
             (1..=COMMAND_LEN_MAX).contains(&command.iter().map(|word| word.len() + 1).sum())
-                && !command.iter().any(|word| word.contains(is_deceptive))
+                && !command.iter().any(|word| is_deceptive(word))
                 && command[0] != "-",
             "its command is empty, has more than {COMMAND_LEN_MAX} bytes, or has control characters"
         );
         let len = files.iter().fold(0_u64, |sum, file| sum.saturating_add(file.len));
         ensure!(
-            files.len() <= FILES_MAX && len <= BYTES_MAX,
+            files.len() + folders.len() <= FILES_MAX
+                && lacking.len() <= LACKING_MAX
+                && len <= BYTES_MAX,
             "it has more than {FILES_MAX} files or {} GiB",
             BYTES_MAX >> 30
         );
@@ -120,7 +149,12 @@ impl Listing {
         );
         let paths = BTreeSet::from_iter(files.iter().map(|file| file.path.as_str()));
         ensure!(paths.len() == files.len(), "it names a file twice");
-        for path in &paths {
+        for path in paths.iter().copied().chain(folders.iter().map(String::as_str)) {
+            ensure!(
+                !(cfg!(windows) && is_forbidden_on_windows(path)),
+                "Windows forbids the name {:?}; ask the run's creator to rename it",
+                excerpt(path)
+            );
             ensure!(is_plain(path), "{:?} is no plain path within its folder", excerpt(path));
             let is_below_file =
                 path.match_indices('/').any(|(end, _)| paths.contains(&path[..end]));
@@ -139,6 +173,23 @@ impl Listing {
         self.files[..self.packed].iter().map(|file| file.len).sum()
     }
 
+    /// The paths that Windows forbids.
+    pub(crate) fn not_on_windows(&self) -> impl Iterator<Item = String> {
+        let paths = self.files.iter().map(|file| &file.path).chain(&self.folders);
+        paths.filter(|path| is_forbidden_on_windows(path)).cloned()
+    }
+
+    /// Pairs of files that some disks take for one: those of Windows and macOS ignore case, and the latter also how accents are encoded.
+    pub(crate) fn alike(&self) -> Vec<[&str; 2]> {
+        let mut seen = BTreeMap::new();
+        let pairs = self.files.iter().filter_map(|file| {
+            let names = file.path.split('/').map(|name| name.trim_end_matches(['.', ' ']));
+            let folded = Vec::from_iter(names).join("/").to_lowercase().nfd().collect::<String>();
+            seen.insert(folded, &*file.path).map(|first| [first, &*file.path])
+        });
+        pairs.collect()
+    }
+
     /// Whether a word of a command names one of the files.
     pub fn has(&self, word: &str) -> bool {
         self.files.iter().any(|file| file.path == word.trim_start_matches("./"))
@@ -154,7 +205,8 @@ mod tests {
     fn parsed(paths: &[&str], len: u64) -> Result<Listing> {
         let entry = |path: &&str| Entry { path: (*path).into(), len, is_executable: false };
         let (command, files) = (vec!["python".into()], paths.iter().map(entry).collect());
-        let listing = Listing { command, files, packed: 0, pieces: "0".repeat(64) };
+        let listing =
+            Listing { command, files, packed: 0, pieces: "0".repeat(64), ..Listing::default() };
         Listing::parse(&serde_json::to_vec(&listing).unwrap())
     }
 
@@ -168,6 +220,15 @@ mod tests {
             let error = parsed(&[path], 1).unwrap_err().to_string();
             assert!(error.contains("no plain path"), "{path}: {error}");
         }
+    }
+
+    #[test]
+    fn names_that_other_systems_confuse_or_forbid_are_found() {
+        let paths = ["A.txt", "a.txt", "é", "e\u{301}", "b", "aux.py", "x/a:b", "می\u{200c}رود"];
+        let listing = parsed(&paths, 1).unwrap();
+        assert_eq!(listing.alike(), [["A.txt", "a.txt"], ["é", "e\u{301}"]]);
+        assert_eq!(Vec::from_iter(listing.not_on_windows()), ["aux.py", "x/a:b"]);
+        assert!(parsed(&["train\u{200c}.py"], 1).is_err());
     }
 
     #[test]

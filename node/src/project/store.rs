@@ -13,7 +13,9 @@ use std::sync::Once;
 use anyhow::{Context, Result, ensure};
 use rumormill::base::progress;
 
-use super::listing::{BYTES_MAX, Entry, LISTING_LEN_MAX, Listing, PACKED_LEN_MAX, PIECE_LEN};
+use super::listing::{
+    BYTES_MAX, Entry, LISTING_LEN_MAX, Listing, PACKED_LEN_MAX, PIECE_LEN, is_code,
+};
 use crate::storage::file::{folder_of, write_atomically};
 use crate::system::create_private_folder;
 
@@ -63,20 +65,12 @@ impl Project {
         Project::read(folder).filter(|project| project.hash == hash)
     }
 
-    /// Hashes these files of `root`, and keeps their project below `projects`, in a folder that is named by its hash.
-    pub(crate) fn create(
-        projects: &Path,
-        root: &Path,
-        command: Vec<String>,
-        mut files: Vec<Entry>,
-    ) -> Result<Project> {
+    /// Hashes the files of a listing, which lie in `root`, and keeps their project below `projects`, in a folder that is named by its hash.
+    pub(crate) fn create(projects: &Path, root: &Path, mut listing: Listing) -> Result<Project> {
+        let files = &mut listing.files;
         let total = files.iter().map(|file| file.len).sum::<u64>();
         ensure!(total <= BYTES_MAX, "a project has at most {} GiB; include less", BYTES_MAX >> 30);
-        // Code is what a friend should read first.
-        let is_code = |file: &Entry| {
-            [".py", ".sh", ".toml", "requirements.txt"].iter().any(|end| file.path.ends_with(end))
-        };
-        files.sort_by_key(|file| (!is_code(file) || file.len > PIECE_LEN as u64, file.len));
+        files.sort_by_key(|file| (!is_code(&file.path) || file.len > PIECE_LEN as u64, file.len));
         let mut packed_len = 0;
         let packed = files
             .iter()
@@ -105,7 +99,7 @@ impl Project {
                 }
             }
         }
-        let bytes = serde_json::to_vec(&Listing { command, files, packed, pieces })?;
+        let bytes = serde_json::to_vec(&Listing { packed, pieces, ..listing })?;
         ensure!(
             bytes.len() as u64 <= LISTING_LEN_MAX,
             "the list of files is too long; put the data into archives"
@@ -131,6 +125,7 @@ impl Project {
         );
         let project = Project::new(folder, bytes).context("the run's project is refused")?;
         create_private_folder(&project.root).with_context(|| folder.display().to_string())?;
+        project.check_names()?;
         let _ = std::fs::remove_file(folder.join(WHOLE));
         let wanted = BTreeSet::from_iter(project.listing.files.iter().map(|file| &file.path));
         for Entry { path, .. } in
@@ -145,6 +140,27 @@ impl Project {
         }
         write_atomically(&folder.join(LISTING), bytes)?;
         Ok(project)
+    }
+
+    /// Fails if this disk would take two of its files for one.
+    fn check_names(&self) -> Result<()> {
+        for [first, second] in self.listing.alike() {
+            let trial = tempfile::tempdir_in(&self.folder)
+                .with_context(|| self.folder.display().to_string())?;
+            std::fs::create_dir_all(trial.path().join(first)).with_context(|| first.to_owned())?;
+            ensure!(
+                !trial.path().join(second).exists(),
+                "the disk of {} cannot keep {first} and {second} apart; ask the run's creator to rename one, or name a --data-dir on \
+                 another disk",
+                self.folder.display()
+            );
+        }
+        Ok(())
+    }
+
+    /// The project that a folder has had so far, if it was complete.
+    pub(crate) fn earlier(folder: &Path) -> Option<Project> {
+        Project::read(folder).filter(Project::is_whole)
     }
 
     /// The folder of its files.
@@ -266,12 +282,24 @@ impl Project {
         })
     }
 
-    /// The packed files that now have other bytes in the project's folder.
-    pub(crate) fn changed(&self) -> impl Iterator<Item = String> {
+    /// The files that have other bytes in the project's folder than in its stream. Of those that are not packed, all within a piece that
+    /// differs count, and this reads them all.
+    pub(crate) fn rewritten(&self) -> BTreeSet<String> {
         let has_changed = |(file, bytes): &(&Entry, Vec<u8>)| {
             std::fs::read(self.root.join(&file.path)).ok().as_ref() != Some(bytes)
         };
-        self.packed().filter(has_changed).map(|(file, _)| file.path.clone())
+        let (packed, pieces) = (self.packed().filter(has_changed), self.missing(self.total_len()));
+        let others = self.listing.files.iter().zip(&self.ends).skip(self.listing.packed);
+        let others = others.filter(|(file, end)| {
+            let [first, last] =
+                [*end - file.len, end.saturating_sub(1)].map(|at| at as usize / PIECE_LEN);
+            file.len > 0 && pieces.range(first..=last).next().is_some()
+        });
+        packed
+            .map(|(file, _)| file)
+            .chain(others.map(|(file, _)| file))
+            .map(|file| file.path.clone())
+            .collect()
     }
 
     /// Writes the packed files, once their pieces are here.
@@ -284,6 +312,15 @@ impl Project {
         self.listing.files[self.listing.packed..]
             .iter()
             .try_for_each(|file| self.close(file, &[]))?;
+        for path in self.listing.folders.iter().map(|path| self.root.join(path)) {
+            ensure!(
+                self.contains(&path),
+                "a link at {} leads out of the project's folder; remove it",
+                path.display()
+            );
+            std::fs::create_dir_all(&path)
+                .with_context(|| format!("cannot make {}", path.display()))?;
+        }
         write_atomically(&self.folder.join(WHOLE), [])
     }
 
@@ -315,7 +352,8 @@ mod tests {
             Entry { path: path.into(), len: len as u64, is_executable: false }
         };
         let files = files.iter().map(entry).collect();
-        Project::create(folder, &folder.join("mine"), vec!["python".into()], files).unwrap()
+        let listing = Listing { command: vec!["python".into()], files, ..Listing::default() };
+        Project::create(folder, &folder.join("mine"), listing).unwrap()
     }
 
     fn begun(folder: &Path, from: &Project) -> Project {
@@ -348,7 +386,7 @@ mod tests {
         let mine = offered(folder.path(), &files);
         // What is packed is served as it was.
         std::fs::write(mine.root().join("old.py"), "new").unwrap();
-        assert_eq!(Vec::from_iter(mine.changed()), ["old.py"]);
+        assert_eq!(Vec::from_iter(mine.rewritten()), ["old.py"]);
         let theirs = begun(folder.path(), &mine);
         assert_eq!([20, 20].map(|most| fetch(&theirs, &mine, most).unwrap()), [33, 13]);
         let read = |project: &Project, path| std::fs::read(project.root().join(path)).ok();
@@ -372,6 +410,7 @@ mod tests {
             .unwrap()
             .write_all(b"x")
             .unwrap();
+        assert_eq!(Vec::from_iter(mine.rewritten()), ["rows.bin"]);
         assert!(mine.serve(0).is_none() && mine.serve(PIECE_LEN as u64).is_some());
         assert!(
             [1, u64::MAX - PIECE_LEN as u64 + 1]

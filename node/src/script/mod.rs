@@ -2,7 +2,7 @@
 //!
 //! `process` starts the scripts of this machine. It gives them the Python `package` that hooks into their optimizers, and all but
 //! the first a `mirror` of the working directory. A `shell` script keeps the hooks. A `session` exchanges `message`s and weights with one script.
-//! A `sketch` stands for a tensor that it does not train.
+//! A `sketch` stands for a tensor that it does not train. A `tail` keeps its last lines.
 
 pub mod message;
 pub(crate) mod mirror;
@@ -11,6 +11,7 @@ pub(crate) mod process;
 mod session;
 mod shell;
 pub(crate) mod sketch;
+pub(crate) mod tail;
 
 pub use message::Description;
 pub use session::{Connection, Session};
@@ -22,6 +23,10 @@ pub(crate) struct Workplace {
     pub(crate) folder: std::path::PathBuf,
     /// The virtual environment of its Python, if it has one.
     pub(crate) environment: Option<std::path::PathBuf>,
+    /// A folder for the front of its `PATH`.
+    pub(crate) programs: Option<std::path::PathBuf>,
+    /// What gets a copy of its stderr.
+    pub(crate) tail: tail::Tail,
 }
 
 /// The variable with the file to which a script reports its trial by `doctor`.

@@ -3,7 +3,7 @@
 //! The first script has the terminal and the working directory, as if it ran alone. The others write into files, and work in mirrors.
 
 use std::fs::File;
-use std::io;
+use std::io::{self, Read};
 use std::net::Shutdown;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
@@ -15,6 +15,7 @@ use anyhow::{Context, Result};
 use parking_lot::Mutex;
 use tempfile::TempDir;
 
+use super::tail::Tail;
 use super::{Workplace, mirror, package, shell};
 use crate::system::{self, Family, Listener, Role, Signal, Stream};
 
@@ -35,6 +36,9 @@ const HOOK_WAIT: Duration = Duration::from_secs(8);
 
 /// Number of lines that are shown of a script that has failed.
 const LAST_LINES: usize = 12;
+
+/// Time in which the output of a script that has ended is passed on.
+const LAST_LINES_WAIT: Duration = Duration::from_millis(200);
 
 /// A private temporary folder for the scripts' sockets and files.
 pub(crate) fn new_folder() -> Result<TempDir> {
@@ -82,8 +86,7 @@ pub(crate) fn start(
     package::write(&python)
         .with_context(|| format!("cannot write {}; set TMPDIR", python.display()))?;
     let environment = place.and_then(|place| place.environment.as_ref());
-    let mut path =
-        Vec::from_iter(environment.map(|environment| environment.join(system::PROGRAMS)));
+    let mut path = Vec::from_iter(place.and_then(|place| place.programs.clone()));
     path.extend(std::env::split_paths(&std::env::var_os("PATH").unwrap_or_default()));
     let shell = shell::variables(words, &python, &folder.join("bin"), &path)
         .with_context(|| format!("cannot write to {}; set TMPDIR", folder.display()))?;
@@ -94,14 +97,18 @@ pub(crate) fn start(
     let here = std::env::current_dir().context("cannot find the working directory")?;
     let prepare = |number: usize| -> Result<(Command, Option<PathBuf>)> {
         let mut words = words.iter().map(|word| word.replace(PLACEHOLDER, &number.to_string()));
-        let mut command = Command::new(words.next().unwrap_or_default());
+        let working = place.map_or(&here, |place| &place.folder);
+        let program = system::find_program(&words.next().unwrap_or_default(), working, &path);
+        let mut command = Command::new(program);
         command.args(words).env("PYTHONPATH", &python).env_remove("RUMORMILL_TICKET");
         if let Some(Workplace { folder, .. }) = place {
-            command.current_dir(folder).env("PWD", folder);
+            command
+                .current_dir(folder)
+                .env("PWD", folder)
+                .env("PATH", std::env::join_paths(&path)?);
+            command.stderr(Stdio::piped());
         }
-        if let Some(environment) = environment {
-            command.env("VIRTUAL_ENV", environment).env("PATH", std::env::join_paths(&path)?);
-        }
+        command.envs(environment.map(|environment| ("VIRTUAL_ENV", environment)));
         // The members of a run must shuffle differently, and those of `local` in the same way each time.
         let shuffle = if count > 1 { number as u32 } else { std::process::id() };
         command.envs(shell.iter().cloned()).env("RUMORMILL_SHUFFLE", shuffle.to_string());
@@ -131,7 +138,8 @@ pub(crate) fn start(
     let commands = (0..count).map(prepare).collect::<Result<Vec<_>>>()?;
     let mut processes = Vec::new();
     for (number, (command, log)) in commands.into_iter().enumerate() {
-        match Process::spawn(command, folder.join(format!("{number}.socket")), log) {
+        let tail = place.map(|place| place.tail.clone()).unwrap_or_default();
+        match Process::spawn(command, folder.join(format!("{number}.socket")), log, tail) {
             Ok(process) => processes.push(process),
             Err(error) => {
                 processes.iter().for_each(|process| process.kill());
@@ -142,22 +150,57 @@ pub(crate) fn start(
     Ok(processes)
 }
 
+/// Why a command cannot be started. The system says of a script that it is missing if its interpreter is.
+fn start_failure(command: &Command) -> String {
+    let name = command.get_program();
+    let file = File::open(command.get_current_dir().unwrap_or(Path::new("")).join(name));
+    let mut start = Vec::new();
+    let _ = file.and_then(|file| file.take(256).read_to_end(&mut start));
+    let start = String::from_utf8_lossy(&start);
+    match start.split('\n').next().and_then(|line| line.strip_prefix("#!")) {
+        Some(line) if line.ends_with('\r') => {
+            format!(
+                "cannot start {name:?}, because its lines end as on Windows; save it with LF, such as with dos2unix"
+            )
+        }
+        Some(line) => format!(
+            "cannot start {name:?}, which must be executable, and needs the interpreter {:?}",
+            line.trim()
+        ),
+        None => format!(
+            "cannot start {name:?}, the first word after --, which must be a program such as python"
+        ),
+    }
+}
+
 impl Process {
-    fn spawn(mut command: Command, path: PathBuf, log: Option<PathBuf>) -> Result<Arc<Process>> {
+    /// If the command's stderr is a pipe, `tail` passes it on.
+    fn spawn(
+        mut command: Command,
+        path: PathBuf,
+        log: Option<PathBuf>,
+        tail: Tail,
+    ) -> Result<Arc<Process>> {
         let listener = Listener::bind(&path).with_context(|| {
             format!("cannot make the socket {}; set TMPDIR to a short path", path.display())
         })?;
         let listener = Mutex::new(Some(listener));
         let role = if log.is_none() { Role::Foreground } else { Role::Background };
-        let name = command.get_program().to_owned();
         // This program does without huge pages, and a child would inherit that.
         #[cfg(feature = "language")]
         rumormill_language::memory::huge_pages(true);
         let spawned = Family::spawn(command.env("RUMORMILL_SOCKET", &path), role);
         #[cfg(feature = "language")]
         rumormill_language::memory::huge_pages(false);
-        let (mut child, family) =
-            spawned.with_context(|| format!("cannot start {name:?}, the first word after --, which must be a program such as python"))?;
+        let (mut child, family) = spawned.with_context(|| start_failure(&command))?;
+        let (copying, copied) = std::sync::mpsc::channel::<()>();
+        match child.stderr.take() {
+            Some(output) => drop(std::thread::spawn(move || {
+                tail.pass_on(output);
+                drop(copying);
+            })),
+            None => drop(copying),
+        }
         let (socket, code) = (OnceLock::new(), OnceLock::new());
         let process = Arc::new(Process {
             family,
@@ -171,6 +214,8 @@ impl Process {
         let watched = Arc::clone(&process);
         std::thread::spawn(move || {
             let code = child.wait().map_or(1, system::exit_code);
+            // Its last lines come first. The workers of its data loader may keep the pipe open.
+            let _ = copied.recv_timeout(LAST_LINES_WAIT);
             watched.code.get_or_init(|| code);
             // The workers of its data loader may still have the socket.
             watched.hang_up();
@@ -254,7 +299,7 @@ impl Process {
 
     /// The last lines of its output, unless the user has seen them.
     pub(crate) fn last_lines(&self) -> Option<String> {
-        use std::io::{Read, Seek, SeekFrom};
+        use std::io::{Seek, SeekFrom};
         let (mut file, mut bytes) = (File::open(self.log.as_ref()?).ok()?, Vec::new());
         // A shorter file is read from its start.
         let _ = file.seek(SeekFrom::End(-4096));

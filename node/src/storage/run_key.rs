@@ -45,7 +45,19 @@ pub fn write(run: &Path, key: &Identity) -> Result<()> {
                 .with_context(|| format!("cannot remove {}", old.display()))?;
         }
     }
-    key.save_as(&path_of(run))
+    key.save_as(&path_of(run))?;
+    keep_out_of_git(&path_of(run));
+    Ok(())
+}
+
+/// Anybody with the key can invite and remove members, so `git add -A` must not publish it.
+fn keep_out_of_git(key: &Path) {
+    if let Err(error) = crate::system::git::ignore(key) {
+        tracing::warn!(
+            "git does not ignore {}, so take care not to commit it: {error:#}",
+            key.display()
+        );
+    }
 }
 
 /// Reads the key next to a run file, if it belongs to that run.
@@ -72,7 +84,13 @@ pub fn take(run: &Path, manifest: &Manifest) -> Result<Option<RunKey>> {
     let file = crate::system::open_lock_of(&path)
         .with_context(|| format!("cannot lock {}", path.display()))?;
     match file.try_lock() {
-        Ok(()) => Ok(Some(RunKey { keys, _file: file })),
+        Ok(()) => {
+            // An earlier release may have made the key, or the user may have moved it.
+            if crate::system::git::is_in_repository(&std::path::absolute(&path)?) {
+                keep_out_of_git(&path);
+            }
+            Ok(Some(RunKey { keys, _file: file }))
+        }
         Err(TryLockError::WouldBlock) => Ok(None),
         Err(TryLockError::Error(error)) => {
             Err(error).with_context(|| format!("cannot lock {}", path.display()))

@@ -1,10 +1,14 @@
 //! What differs between operating systems. `unix` and `windows` have the same items, and no other module asks which system it is on.
 //!
-//! `loopback` is the local channel of Windows. `shared` has the memory through which weights pass, and `memory` the system's figures.
+//! `loopback` is the local channel of Windows, and `search` finds its programs. `shared` has the memory through which weights pass, and `memory` the system's figures.
+//! `git` asks that program about a folder.
 
+pub(crate) mod git;
 #[cfg(any(windows, test))]
 mod loopback;
 pub(crate) mod memory;
+#[cfg(any(windows, test))]
+mod search;
 pub(crate) mod shared;
 #[cfg(unix)]
 mod unix;

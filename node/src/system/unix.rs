@@ -6,7 +6,7 @@ use std::os::fd::AsFd;
 use std::os::unix::fs::{DirBuilderExt, MetadataExt, OpenOptionsExt, PermissionsExt};
 use std::os::unix::net::{UnixListener, UnixStream};
 use std::os::unix::process::{CommandExt, ExitStatusExt};
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::process::{Child, Command, ExitCode, ExitStatus};
 use std::sync::LazyLock;
 
@@ -334,6 +334,20 @@ pub(crate) fn is_behind_wsl_nat() -> bool {
             .is_none_or(|mode| mode.stdout.trim_ascii() == b"nat")
     };
     (kernel.contains("microsoft-standard") || std::env::var_os("WSL_INTEROP").is_some()) && is_nat()
+}
+
+/// A path that a program has printed.
+pub(super) fn path_of_bytes(bytes: &[u8]) -> PathBuf {
+    <std::ffi::OsStr as std::os::unix::ffi::OsStrExt>::from_bytes(bytes).into()
+}
+
+/// The program that a shell would start for this name, in this folder and with this `PATH`. Here, the system finds it by itself.
+pub(crate) fn find_program(
+    name: &str,
+    _folder: &Path,
+    _path: &[PathBuf],
+) -> PathBuf {
+    name.into()
 }
 
 #[cfg(test)]

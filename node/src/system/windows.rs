@@ -126,10 +126,15 @@ pub(crate) fn spawn_detached(command: &mut Command) -> io::Result<Child> {
     command.env_remove(PROCESS).creation_flags(CREATE_NO_WINDOW).spawn()
 }
 
-/// Runs a program of Windows itself, whatever `PATH` says. Returns whether it has worked.
-fn run_tool(name: &str, words: impl FnOnce(&mut Command) -> &mut Command) -> bool {
+/// A program of Windows itself, whatever `PATH` says.
+fn tool(name: &str) -> Command {
     let root = std::env::var_os("SystemRoot").map_or(r"C:\Windows".into(), PathBuf::from);
-    let mut command = Command::new(root.join("System32").join(name));
+    Command::new(root.join("System32").join(name))
+}
+
+/// Runs such a program. Returns whether it has worked.
+fn run_tool(name: &str, words: impl FnOnce(&mut Command) -> &mut Command) -> bool {
+    let mut command = tool(name);
     command.stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::null());
     words(&mut command).status().is_ok_and(|status| status.success())
 }
@@ -219,9 +224,21 @@ pub(crate) fn parent() -> Option<Stream> {
 
 pub(crate) const DATA_HOME: (&str, &str) = ("LOCALAPPDATA", "");
 
-/// Leaves access to the owner, the system and the administrators, as OpenSSH wants it for keys. Returns whether that has worked.
+/// The user's own SID. The owner would not do: what an elevated process creates belongs to the administrators.
+fn user() -> &'static str {
+    const OWNER: &str = "S-1-3-4";
+    static USER: OnceLock<Option<String>> = OnceLock::new();
+    let ask = || {
+        let output = tool("whoami.exe").args(["/user", "/fo", "csv", "/nh"]).output().ok()?;
+        let line = String::from_utf8_lossy(&output.stdout).into_owned();
+        line.rsplit('"').find(|cell| cell.starts_with("S-1-")).map(String::from)
+    };
+    USER.get_or_init(ask).as_deref().unwrap_or(OWNER)
+}
+
+/// Leaves access to the user, the system and the administrators, as OpenSSH wants it for keys. Returns whether that has worked.
 fn restrict(path: &Path, rights: &str) -> bool {
-    let grants = ["S-1-3-4", "S-1-5-18", "S-1-5-32-544"].map(|who| format!("*{who}:{rights}"));
+    let grants = [user(), "S-1-5-18", "S-1-5-32-544"].map(|who| format!("*{who}:{rights}"));
     std::path::absolute(path).is_ok_and(|path| {
         run_tool("icacls.exe", |tool| {
             tool.arg(path).args(["/inheritance:r", "/grant:r"]).args(grants)
@@ -321,4 +338,14 @@ pub(crate) fn confirm(files: &[File], _: &Path) -> io::Result<()> {
 
 pub(crate) fn is_behind_wsl_nat() -> bool {
     false
+}
+
+pub(super) fn path_of_bytes(bytes: &[u8]) -> PathBuf {
+    String::from_utf8_lossy(bytes).into_owned().into()
+}
+
+/// Rust would search this program's folder and `System32` first, and would find no batch file.
+pub(crate) fn find_program(name: &str, folder: &Path, path: &[PathBuf]) -> PathBuf {
+    let endings = std::env::var("PATHEXT").unwrap_or(".COM;.EXE;.BAT;.CMD".into());
+    super::search::find(name, folder, path, &endings).unwrap_or_else(|| name.into())
 }

@@ -22,6 +22,7 @@ use crate::run::ruleset::{Ruleset, SparseRuleset, SubspaceRuleset};
 const RELEASE_0_4: Ruleset = Ruleset {
     resting_votes: false,
     runs_per_training: false,
+    stages: false,
     steps_as_taken: false,
     subspace: SubspaceRuleset { noise_tolerance: false, ..Ruleset::PRESENT.subspace },
     sparse: SparseRuleset { stored_verdicts: false, stated_gains: false },

@@ -418,6 +418,23 @@ impl Manifest {
         Some(if follows { Succession::Follow } else { Succession::Choose(continuation.height) })
     }
 
+    /// Whether the creator of the run `ours` trains on in this one, with the same tickets.
+    pub fn is_next_of(&self, ours: &Manifest) -> bool {
+        let is_signed = |key| {
+            self.continues
+                .is_some_and(|own| own.is_signed(Scheme::Ed25519, &key, &key, &self.base_hash))
+        };
+        self.tickets_of.is_some()
+            && self.run_id() != ours.run_id()
+            && (self.key, self.ticket_id()) == (ours.key, ours.ticket_id())
+            && ours.key.is_some_and(is_signed)
+    }
+
+    /// Whether this is such a run, with another project.
+    pub fn revises(&self, ours: &Manifest) -> bool {
+        self.code != ours.code && self.is_next_of(ours)
+    }
+
     /// Largest number of heights, rounded up so that the last one is whole.
     pub fn heights(&self) -> u64 {
         self.rounds.div_ceil(u64::from(self.rounds_per_height))

@@ -105,6 +105,7 @@ impl<T: Trainer> Simulation<T> {
             | Request::Summary(_)
             | Request::Unfit(_)
             | Request::Names(_)
+            | Request::Stage(_)
             | Request::Listing { .. }
             | Request::Project { .. }
             | Request::Addresses => Response::Nothing,

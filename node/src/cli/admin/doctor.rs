@@ -318,10 +318,14 @@ fn judge(addresses: &[Multiaddr]) -> Finding {
             let place: Multiaddr = best.iter().take(1).collect();
             Ok(format!("this machine has the public address {place}"))
         }
+        Reach::Vpn => Ok("friends in this machine's VPN reach it".into()),
         Reach::Relayed => Ok("others reach this machine through the relay".into()),
+        Reach::PublicRelays => Err(
+            "no public relay has taken this node yet: check that this machine reaches the internet, and that names resolve".into(),
+        ),
         Reach::Private | Reach::Loopback => Err(
-            "this machine is behind a router that opens no port by itself (UPnP): friends elsewhere need a relay; \
-             run `rumormill relay` on any server, then start here with --relay ADDRESS"
+            "this machine is behind a router that opens no port by itself (UPnP): friends elsewhere need \
+             `share --public-relays`, a VPN such as Tailscale, or `rumormill relay` on a server and --relay ADDRESS here"
                 .into(),
         ),
     }

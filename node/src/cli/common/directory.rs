@@ -18,7 +18,7 @@ use crate::config::run_file::RunFile;
 use crate::config::ticket::TicketLine;
 use crate::daemon::sync::download;
 use crate::storage::checkpoint::{self, CheckpointDelta};
-use crate::storage::file::{write_atomically, write_secret};
+use crate::storage::file::{oldest, write_atomically, write_secret};
 use crate::storage::identity::{FILE_NAME, Identity, peer_of};
 use crate::storage::log::{LOG_NAME, Logged};
 use crate::storage::resume::begins_at;
@@ -112,6 +112,23 @@ pub(crate) fn kept_relays(directory: &Path, named: &[Multiaddr]) -> Result<Vec<M
     let text: String = named.iter().map(|relay| format!("{relay}\n")).collect();
     write_atomically(&path, text)?;
     Ok(named.to_vec())
+}
+
+/// Whether the node borrows public relays, as the user has chosen now or at an earlier start.
+pub(crate) fn kept_public_relays(directory: &Path, chosen: Option<bool>) -> Result<bool> {
+    let path = oldest(directory).join("public-relays");
+    match chosen {
+        Some(true) if !path.exists() => {
+            crate::system::create_private_folder(directory)
+                .with_context(|| directory.display().to_string())?;
+            write_atomically(&path, [])?;
+        }
+        Some(false) if path.exists() => {
+            std::fs::remove_file(&path).with_context(|| path.display().to_string())?;
+        }
+        _ => {}
+    }
+    Ok(path.exists())
 }
 
 /// Puts the data files where other nodes can fetch them, or takes them away.

@@ -12,14 +12,22 @@ use rumormill::consensus::ticket::Guest;
 use rumormill::data::summary::SUMMARY_LEN_MAX;
 use rumormill::protocol::message::{Request, Response};
 
+use crate::config::address::bootstrap;
 use crate::config::amount::Bytes;
+use crate::config::node_settings::ANY;
 use crate::console::Unreachable;
-use crate::net::{Network, NetworkConfig, NetworkEvent, network_limits, peer_of};
+use crate::net::{
+    NO_HOLE, Network, NetworkConfig, NetworkEvent, REMEDIES, has_public_relays, network_limits,
+    peer_of, usable_here,
+};
 use crate::storage::identity::Identity;
 pub(crate) use nearby::runs_nearby;
 
 /// Maximum time for reaching a node. The network limits the time of its answers.
 const ANSWER_WAIT: Duration = Duration::from_secs(20);
+
+/// The most time that is added for a lookup of public relays, and for holes.
+const DETOUR_MAX: Duration = Duration::from_secs(40);
 
 /// Time between two lines about a download.
 const NEWS: Duration = Duration::from_secs(5);
@@ -27,12 +35,15 @@ const NEWS: Duration = Duration::from_secs(5);
 /// Maximum number of times that a question is asked.
 const ATTEMPTS_MAX: u32 = 4;
 
+/// Why a node with public relays does not answer.
+const NOT_AT_RELAYS: &str = "it is not found at the public relays (is its `share` running, and do both machines reach the internet?)";
+
 /// The longest request of a visitor: a summary of its rows.
 pub(crate) const REQUEST_LEN_MAX: usize = SUMMARY_LEN_MAX + 16;
 
 fn visitor(identity: &Identity, config: NetworkConfig) -> Result<Network> {
     let config =
-        NetworkConfig { listen: Vec::new(), kad: None, request_len_max: REQUEST_LEN_MAX, ..config };
+        NetworkConfig { is_visitor: true, kad: None, request_len_max: REQUEST_LEN_MAX, ..config };
     Ok(Network::new(identity.to_keypair(), network_limits(config))?)
 }
 
@@ -58,9 +69,14 @@ impl Visit {
     /// Begins to call the node at these addresses. Call it inside a runtime.
     pub(crate) fn new(addresses: &[Multiaddr], guest: Option<Guest>) -> Result<Visit> {
         let identity = Identity::generate();
+        let is_public = has_public_relays(addresses);
+        // A hole needs a port from which all calls come.
+        let ports = ANY.iter().filter(|_| is_public).filter_map(|address| address.parse().ok());
         let config = NetworkConfig {
+            listen: usable_here(ports.collect()),
+            public: is_public.then(bootstrap).transpose()?,
             mdns: false,
-            redial_max: Duration::from_secs(2),
+            redial_max: Duration::from_secs(if is_public { 8 } else { 2 }),
             ..NetworkConfig::default()
         };
         let mut network = visitor(&identity, config)?;
@@ -99,6 +115,25 @@ impl Visit {
             }
         }
         bail!("the node does not accept this ticket: ask the run's creator for a new one")
+    }
+
+    /// Shows the ticket, sends a request that needs no answer, and ends the visit.
+    ///
+    /// # Errors
+    /// As [`ask`](Self::ask).
+    pub(crate) async fn tell(mut self, request: &Request) -> Result<()> {
+        if let Some(pass) = self.pass() {
+            self.exchange(&pass).await?;
+        }
+        self.ask(request).await?;
+        self.leave().await;
+        Ok(())
+    }
+
+    /// Keeps the connection alive for some time.
+    pub(crate) async fn rest(&mut self, time: Duration) {
+        let deadline = tokio::time::Instant::now() + time;
+        while tokio::time::timeout_at(deadline, self.network.next_event()).await.is_ok() {}
     }
 
     /// The request that shows the ticket. Nodes of older programs do not know it.
@@ -151,7 +186,9 @@ impl Visit {
 
     /// Waits until the host is connected.
     async fn reach(&mut self) -> Result<PeerId> {
-        let deadline = Instant::now() + self.patience;
+        let is_public = has_public_relays(&self.addresses);
+        let detour = (4 * self.patience).min(DETOUR_MAX) * u32::from(is_public);
+        let (deadline, mut has_failed) = (Instant::now() + self.patience + detour, false);
         loop {
             if let Some(host) = self.host.filter(|host| self.network.is_connected(*host)) {
                 return Ok(host);
@@ -159,10 +196,22 @@ impl Visit {
             match tokio::time::timeout_at(deadline.into(), self.network.next_event()).await {
                 Err(_) => return Err(self.unreachable()),
                 Ok(NetworkEvent::Connected { peer, .. }) => _ = self.host.get_or_insert(peer),
+                Ok(NetworkEvent::NoHole { peer, .. }) if Some(peer) == self.host => {
+                    if std::mem::replace(&mut has_failed, true) {
+                        bail!(Unreachable(format!("{NO_HOLE}. {REMEDIES}")));
+                    }
+                    if !self.is_quiet {
+                        say!("{NO_HOLE}; trying once more");
+                    }
+                    self.problem = Some(NO_HOLE.into());
+                }
                 Ok(NetworkEvent::DialFailed { peer, reason, hint, .. })
-                    if peer.is_none() || peer == self.host =>
+                    if (peer.is_none() || peer == self.host) && !has_failed =>
                 {
-                    let problem = format!("{reason} ({hint})");
+                    let problem = match is_public {
+                        true => NOT_AT_RELAYS.into(),
+                        false => format!("{reason} ({hint})"),
+                    };
                     if self.problem.is_none() && self.patience == ANSWER_WAIT && !self.is_quiet {
                         let left = deadline.saturating_duration_since(Instant::now()).as_secs();
                         say!("no answer yet: {problem}; trying for {left} s more");
@@ -178,12 +227,13 @@ impl Visit {
         let names: Vec<String> = self.addresses.iter().map(Multiaddr::to_string).collect();
         let problem = self.problem.as_deref().unwrap_or("no answer");
         let remedy = match self.guest {
-            Some(_) => {
+            Some(_) if !has_public_relays(&self.addresses) => {
                 "; if that member has left an open run, ask another one for `rumormill invite`"
             }
-            None => "",
+            _ => "",
         };
-        let names = names.join(" or ");
+        let is_public = has_public_relays(&self.addresses);
+        let names = if is_public { "the node that invites".into() } else { names.join(" or ") };
         Unreachable(format!("cannot fetch the run from {names}: {problem}{remedy}")).into()
     }
 

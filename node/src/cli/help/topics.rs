@@ -48,7 +48,7 @@ const TRAINING: &[Topic] = &[
             "--shards own --data mine.csv",
             "--with-code -- python train.py",
         ],
-        usual: "data with-data with-code shards members member-name relay export",
+        usual: "data with-data with-code shards members member-name public-relays export",
     },
     Topic {
         name: "join",
@@ -155,6 +155,7 @@ pub(super) const USUAL_FLAGS: &[(&str, &str)] = &[
     ("script", "Your training command, such as python train.py"),
     ("shards", "own: each member has a file, and keeps it"),
     ("task", "regression, classify, causal or chat"),
+    ("public-relays", "Meet friends in other homes through IPFS"),
     ("ticket", "Without one, list the runs of this network"),
     ("topology", "Graph from a file, such as petgraph's JSON"),
     ("ui", "Show the run in the terminal"),
@@ -176,7 +177,7 @@ pub(super) const FLAG_GROUPS: [(&str, &str); 10] = [
     ),
     (
         "Network",
-        "family topology rates peer only-peers listen relay announce no-mdns quic processes edge-rate exchanges-per-round gradient-rate",
+        "family topology rates peer only-peers listen public-relays relay announce no-mdns quic processes edge-rate exchanges-per-round gradient-rate",
     ),
     ("Byzantine members", "faulty baseline lab selection window audits tolerate"),
     ("Output", "export json page no-page ui tensorboard"),

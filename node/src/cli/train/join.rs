@@ -2,7 +2,10 @@
 
 mod code;
 pub(super) mod fetch;
+mod follow;
+mod stages;
 
+use std::io::IsTerminal;
 use std::path::Path;
 use std::time::Duration;
 
@@ -10,24 +13,30 @@ use anyhow::{Result, anyhow, bail};
 use clap::Args;
 use libp2p::Multiaddr;
 use rumormill::protocol::message::Request;
+use rumormill::protocol::stage::Stage;
 use rumormill::run::manifest::{Admission, Manifest};
 
 use crate::cli::common::directory::{check_new_folder, directory_or_default, saved_ticket};
 use crate::cli::common::project::HASH_DIGITS;
 use crate::cli::common::rows::Unfit;
+use crate::cli::common::signal::was_signalled;
 use crate::cli::common::visit::{Visit, runs_nearby};
 use crate::cli::runtime;
-use crate::cli::train::launch::Launch;
+use crate::cli::train::launch::{Launch, Superseded};
 use crate::cli::train::options::Options;
 use crate::cli::train::share::contradiction::contradiction;
+use crate::cli::train::{restart, scripts};
 use crate::config::address;
 use crate::config::inputs::Inputs;
+use crate::config::node_settings::Participation;
 use crate::config::run_args::RunArgs;
 use crate::config::run_file::RunFile;
 use crate::config::ticket::TicketLine;
-use crate::console::{Unreachable, refuse_if};
+use crate::console::{Unreachable, exit_code, refuse_if};
+use crate::net::{Reach, has_public_relays, reach};
 use crate::storage::file::newest;
 use fetch::fetch;
+use stages::Stages;
 
 /// Take part in a run: with the ticket that `rumormill share` or `invite` prints, or with a node's address. Without
 /// both, list the runs of the local network
@@ -40,6 +49,9 @@ pub(crate) struct JoinArgs {
     /// Run the code that the run's creator shares without a question, if it has this hash
     #[arg(long, value_name = "HASH", env = "RUMORMILL_TRUST", value_parser = hash)]
     pub trust: Option<String>,
+    /// If the shared code or its installation fails, send its last lines to the run's creator without a question
+    #[arg(long)]
+    pub send_errors: bool,
     /// What this node reads, if it should not be what the other node says. The run's own settings are only compared.
     #[command(flatten)]
     pub settings: RunArgs,
@@ -68,6 +80,7 @@ fn hide_settings(arg: clap::Arg) -> clap::Arg {
 pub(crate) const TICKET_VARIABLE: &str = "RUMORMILL_TICKET";
 
 /// The run that the user has named.
+#[derive(Clone)]
 pub(crate) struct Destination {
     pub(crate) ticket: Option<TicketLine>,
     pub(super) addresses: Vec<Multiaddr>,
@@ -122,6 +135,16 @@ impl JoinArgs {
 
 /// Runs the command.
 pub(crate) fn run(args: &JoinArgs) -> Result<u8> {
+    match join(args) {
+        // A script that has started this program cannot be started again.
+        Err(error) if error.is::<Superseded>() && args.settings.inputs.script != ["-"] => {
+            follow::begin_again()
+        }
+        ended => ended,
+    }
+}
+
+fn join(args: &JoinArgs) -> Result<u8> {
     // Scripts that call this program may put `--` before the ticket.
     let after = JoinArgs { ticket: args.settings.inputs.script.clone(), ..args.clone() };
     if args.ticket.is_empty() && !after.ticket.is_empty() {
@@ -131,10 +154,10 @@ pub(crate) fn run(args: &JoinArgs) -> Result<u8> {
         )?;
         let mut args = after;
         args.settings.inputs.script.clear();
-        return run(&args);
+        return join(&args);
     }
     check_new_folder(args.options.export.as_deref())?;
-    let destination = match (args.target()?, &args.options.data_dir) {
+    let mut destination = match (args.target()?, &args.options.data_dir) {
         (Some(destination), _) => destination,
         // This node has joined before.
         (None, Some(directory)) if directory.join("run.toml").exists() => {
@@ -152,6 +175,19 @@ pub(crate) fn run(args: &JoinArgs) -> Result<u8> {
             return list();
         }
     };
+    if has_public_relays(&destination.addresses) {
+        let mut part = Participation::default();
+        args.options.part.put_into(&mut part);
+        match part.nat {
+            true => say!(
+                "this ticket leads through relays of the public IPFS network. {}",
+                super::share::STRANGERS_LEARN
+            ),
+            false => destination
+                .addresses
+                .retain(|own| ![Reach::Relayed, Reach::PublicRelays].contains(&reach(own))),
+        }
+    }
     let run = destination.ticket.as_ref().map(TicketLine::run);
     if let Some(plan) = kept(run.as_deref(), &args.options)? {
         return take_part(fetch::newest(plan, &destination)?, &destination, args);
@@ -190,15 +226,57 @@ fn take_part(mut plan: Launch, destination: &Destination, args: &JoinArgs) -> Re
     if super::is_over(&plan) {
         return Ok(0);
     }
-    let (run, (command, place)) =
-        (plan.file.run.clone(), code::enter(&plan, destination, args)?.unzip());
-    let script = (&command.as_ref().unwrap_or(&settings.inputs.script)[..], place.as_ref());
-    super::with_scripts(script, 1, options.json, Some(&run), |scripts| {
-        if let Some(session) = scripts.sessions.first() {
-            fetch::base_of_script(&mut plan, session, destination)?;
+    let (run, mut stages) = (plan.file.run.clone(), Stages::new(&plan, destination, args));
+    let (directory, mut may_be_mended) = (plan.directory.clone(), true);
+    let ended = code::enter(&plan, destination, args, &mut stages).and_then(|project| {
+        let (command, place) = project.unzip();
+        may_be_mended = place.is_some();
+        let command = command.as_ref().unwrap_or(&settings.inputs.script);
+        if command.is_empty() {
+            return super::trainings::run(plan, &options, None, &mut Default::default());
         }
-        super::trainings::run(plan, &options, None, scripts)
-    })
+        restart::around(|| {
+            stages.enter(Stage::Starting);
+            let ended =
+                scripts::around(command, place.as_ref(), 1, options.json, Some(&run), |scripts| {
+                    fetch::base_of_script(&mut plan, &scripts.sessions[0], destination)?;
+                    stages.enter(Stage::Training);
+                    super::trainings::run(plan, &options, None, scripts)
+                })?;
+            match ended {
+                _ if was_signalled() => stages.stop(),
+                (code, is_scripts)
+                    if code != 0 && (is_scripts || stages.stage() == Stage::Starting) =>
+                {
+                    stages.fail(code)?
+                }
+                _ => {}
+            }
+            Ok(ended)
+        })
+    });
+    let code = match ended {
+        Err(error)
+            if !(error.is::<Superseded>() || error.is::<Unreachable>() || error.is::<Unfit>()) =>
+        {
+            let text = format!("error: {}", crate::cli::message(&error));
+            say!("{text}");
+            stages.tail.add(text.as_bytes());
+            stages.fail(exit_code(&error))?;
+            may_be_mended &= ![Stage::Deciding, Stage::Training].contains(&stages.stage());
+            exit_code(&error)
+        }
+        ended => ended?,
+    };
+    // Only the creator can mend its project.
+    let may_wait = std::io::stdin().is_terminal()
+        && !restart::is_wanted()
+        && !super::save::has_ended(&directory);
+    if may_wait && may_be_mended && stages.has_failed() && follow::await_change(&run, destination)?
+    {
+        bail!(Superseded);
+    }
+    Ok(code)
 }
 
 /// The run in the data directory, if this machine has joined before. Then no other node is needed. `expected` is the short

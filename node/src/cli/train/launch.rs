@@ -119,6 +119,11 @@ impl Launch {
 /// What a command does as soon as the node is running.
 pub(crate) type OnStarted = Box<dyn FnOnce(Handle) + Send>;
 
+/// A script's run goes on in a new one, so the script must begin again.
+#[derive(Debug, thiserror::Error)]
+#[error("the run goes on in a new one; start the same command again to follow it")]
+pub(crate) struct Superseded;
+
 /// How a node has ended.
 pub(crate) struct End {
     /// The exit code.
@@ -148,10 +153,7 @@ pub(crate) fn run(
         if let Some(end) = runtime.block_on(start(plan, options, timeout, on_started.take()))? {
             return Ok(end);
         }
-        anyhow::ensure!(
-            inputs.session.is_none(),
-            "the run goes on in a new one; start the same command again to follow it"
-        );
+        anyhow::ensure!(inputs.session.is_none(), Superseded);
         // The node continues in the new run. A later start of the same command does so, too.
         plan = Launch::followed(&directory)?
             .context("the run that this node follows was not saved")?;
@@ -213,6 +215,7 @@ async fn start(
         tracing::info!("this node goes on in run {}", next.manifest.run_id().short());
         return Ok(None);
     }
+    anyhow::ensure!(outcome.ending != Ending::Followed, Superseded);
     was_written.try_iter().collect::<Result<()>>()?;
     if let Some(failure) = learner.failure() {
         anyhow::bail!("{failure}; the same command goes on from the last certified height");

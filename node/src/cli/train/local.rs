@@ -97,7 +97,7 @@ pub(crate) fn run(args: &LocalArgs) -> Result<u8> {
         args.run.check_for_script()?;
         let work = |own: &mut super::Scripts<'_>| scripts::run(args, &topology, own);
         return super::with_scripts(
-            (&args.run.inputs.script, None),
+            &args.run.inputs.script,
             topology.node_count(),
             args.json,
             None,

@@ -22,13 +22,11 @@ mod trainings;
 use anyhow::Result;
 use rumormill::run::manifest::Manifest;
 
-use crate::script::Workplace;
 use scripts::Scripts;
 
-/// Does the work of a command with `count` scripts, or with none if `command` is empty. They run in a `place`, or here.
-/// `run` is the run that they join, if it exists.
+/// Does the work of a command with `count` scripts, or with none if `command` is empty. `run` is the run that they join, if it exists.
 fn with_scripts(
-    (command, place): (&[String], Option<&Workplace>),
+    command: &[String],
     count: usize,
     is_json: bool,
     run: Option<&Manifest>,
@@ -37,7 +35,7 @@ fn with_scripts(
     if command.is_empty() {
         return work(&mut Scripts::default());
     }
-    restart::around(|| scripts::around(command, place, count, is_json, run, work))
+    restart::around(|| scripts::around(command, None, count, is_json, run, work))
 }
 
 /// Whether this node would start a script in the background, although its run has ended. The user is told.

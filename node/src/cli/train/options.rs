@@ -15,7 +15,7 @@ use rumormill::run::manifest::{Manifest, MethodKind};
 use tokio::net::TcpListener;
 use tokio::task::JoinHandle;
 
-use crate::cli::common::directory::kept_relays;
+use crate::cli::common::directory::{kept_public_relays, kept_relays};
 use crate::cli::common::terminal;
 use crate::config::address;
 use crate::config::cost::Limits;
@@ -26,7 +26,8 @@ use crate::daemon::peers::{Peering, names};
 use crate::daemon::report::api::Handle;
 use crate::daemon::report::page;
 use crate::net::{
-    NetworkConfig, Reach, allow_oversized, network_limits, peer_of, port_of, reach, usable_here,
+    NetworkConfig, Reach, allow_oversized, has_public_relays, network_limits, peer_of, port_of,
+    reach, usable_here,
 };
 use crate::storage::identity::{Identity, node_of};
 use crate::storage::port;
@@ -93,6 +94,9 @@ pub(crate) struct Options {
     /// Address of a relay (`rumormill relay`), through which others reach this node; may be given several times
     #[arg(long, value_name = "ADDRESS", env = "RUMORMILL_RELAY", value_delimiter = ',', value_parser = address::parse)]
     pub relay: Vec<Multiaddr>,
+    /// Whether the node borrows public relays, if the user has chosen it at this start.
+    #[arg(skip)]
+    pub borrows_relays: Option<bool>,
     /// Address at which others reach this node, if it cannot find it out: a forwarded port, or a cloud's address
     #[arg(long, value_name = "ADDRESS", env = "RUMORMILL_ANNOUNCE", value_delimiter = ',', value_parser = address::parse)]
     pub announce: Vec<Multiaddr>,
@@ -206,9 +210,15 @@ pub(crate) fn network_config(
     let listen = part.listen.clone();
     let mut relays = kept_relays(directory, &args.relay)?;
     relays.extend(part.relays.iter().cloned());
+    let is_public = (kept_public_relays(directory, args.borrows_relays)?
+        || has_public_relays(peers))
+        && part.nat
+        && !args.only_peers
+        && run.is_none_or(Manifest::is_private);
     // Nobody else reaches a node that listens only on its own machine.
     let is_loopback_only = listen.iter().all(|address| reach(address) == Reach::Loopback)
         && relays.is_empty()
+        && !is_public
         && peers.iter().all(|address| reach(address) != Reach::Relayed);
     let usual = if is_loopback_only { NetworkConfig::loopback() } else { NetworkConfig::default() };
     let ids = |address: &Multiaddr| -> Vec<PeerId> {
@@ -231,6 +241,7 @@ pub(crate) fn network_config(
         up_limit_bytes_per_s: run.and_then(|run| Limits::new(part, run).sent_per_s),
         announce: args.announce.clone(),
         relays,
+        public: is_public.then(address::bootstrap).transpose()?,
         allow,
         ..usual
     });

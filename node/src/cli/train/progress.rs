@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 use crate::console::span;
 use crate::daemon::report::api::{Handle, ProgressUpdate};
 use crate::daemon::report::status_report::StatusReport;
-use crate::net::{Reach, reach};
+use crate::net::{Reach, has_public_relays, reach};
 
 /// Time after which a node without peers explains what to do.
 const NO_PEER_WARNING: Duration = Duration::from_secs(20);
@@ -96,6 +96,7 @@ fn no_peer_warning(progress: &ProgressUpdate, other_runs: usize) -> String {
         text += "There are nodes of other runs here: every machine needs the same run.toml, or `rumormill join`. ";
     }
     match progress.addresses.first() {
+        _ if has_public_relays(&progress.addresses) => text += "Friends need this run's ticket. ",
         Some(address) => {
             text += &format!("On another machine run: rumormill join {address} ");
             text += match reach(address) {
@@ -103,7 +104,8 @@ fn no_peer_warning(progress: &ProgressUpdate, other_runs: usize) -> String {
                 Reach::Private => {
                     "(this address works only in this network; `rumormill share` prints a line for other networks). "
                 }
-                Reach::Public | Reach::Relayed => "",
+                Reach::Vpn => "(this address works within this machine's VPN). ",
+                Reach::Public | Reach::Relayed | Reach::PublicRelays => "",
             };
         }
         None => text += "This machine has no network address. ",

@@ -1,9 +1,12 @@
 //! `rumormill share`: starts a run for friends, and prints the line with which they join.
 
 mod code;
+mod command;
 pub(crate) mod contradiction;
 mod gather;
 mod invitation;
+mod reach;
+mod revision;
 
 use std::path::PathBuf;
 use std::time::Duration;
@@ -25,7 +28,6 @@ use crate::cli::train::scripts::Scripts;
 use crate::cli::train::share::contradiction::contradiction;
 use crate::cli::train::share::gather::Gathering;
 use crate::cli::train::share::invitation::{Invitation, exposure};
-use crate::cli::train::train_on;
 use crate::config::gradient::GradientChoice;
 use crate::config::node_settings::Participation;
 use crate::config::own_rows::FoundersRows;
@@ -34,6 +36,7 @@ use crate::config::run_file::RunFile;
 use crate::console::refuse_if;
 use crate::storage::identity::Identity;
 use crate::storage::run_key;
+pub(super) use reach::STRANGERS_LEARN;
 
 /// Train with friends: make a run if there is none, start a node, and print the line with which the others join.
 #[derive(Clone, Debug, clap::Args)]
@@ -45,7 +48,7 @@ pub(crate) struct ShareArgs {
     #[arg(long, value_parser = clap::value_parser!(u16).range(1..=128))]
     pub members: Option<u16>,
     /// Nodes that may join a new run: open (all, but only friends with the ticket get a vote), invited (only friends with the
-    /// ticket; others learn nothing about the run) [default: open; invited with --shards own or --with-code]
+    /// ticket; others learn nothing about the run) [default: open; invited with --shards own, --with-code or --public-relays]
     #[arg(long, value_parser = admission)]
     pub admission: Option<Admission>,
     /// Number of friends that get a vote with this line
@@ -64,6 +67,10 @@ pub(crate) struct ShareArgs {
     /// With --with-code: also send this file or folder, such as data that git ignores; may be given several times
     #[arg(long, value_name = "PATH", requires = "with_code")]
     pub include: Vec<PathBuf>,
+    /// Meet friends in other homes through relays of the public IPFS network. Strangers there learn this machine's addresses and its
+    /// peer id. The data directory keeps the choice; =false takes it back
+    #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true", conflicts_with = "only_peers")]
+    pub public_relays: Option<bool>,
     /// Begin a new run from the last model of this one. The friends' tickets still count
     #[arg(long)]
     pub train_on: bool,
@@ -86,27 +93,19 @@ pub(crate) fn run(args: &ShareArgs) -> Result<u8> {
         args.with_data && args.settings.shards == Shards::Own,
         "--shards own keeps each member's rows on its machine; leave --with-data out",
     )?;
-    let code = || args.with_code.then(|| code::offer(args)).transpose();
-    if args.train_on {
-        train_on::begin(args, code)?;
-    }
-    let (old, code) = match args.run.exists() {
-        true => (Some(newest(args)?), None),
-        false => (None, code()?),
+    let options = Options { borrows_relays: reach::public_relays(args)?, ..args.options.clone() };
+    let args = &ShareArgs { options, ..args.clone() };
+    let (old, code) = if args.run.exists() || args.train_on {
+        revision::go_on(args, &newest(args)?)?;
+        (Some(newest(args)?), None)
+    } else {
+        (None, args.with_code.then(|| code::Offer::new(args, None)?.share()).transpose()?)
     };
-    if let Some(plan) = &old {
-        ensure!(
-            plan.file.run.code.is_some() || !args.with_code,
-            "--with-code is given, but the run of {} has no code; for a new run, name a new file, such as --run new.toml, or add --train-on",
-            args.run.display()
-        );
-        plan.file.run.code.iter().for_each(|hash| code::compare(hash));
-        if super::is_over(plan) {
-            return Ok(0);
-        }
+    if old.as_ref().is_some_and(super::is_over) {
+        return Ok(0);
     }
-    let (script, run) = (&args.settings.inputs.script, old.as_ref().map(|plan| &plan.file.run));
-    super::with_scripts((script, None), 1, args.options.json, run, |scripts| {
+    let run = old.as_ref().filter(|plan| !revision::is_fresh(plan)).map(|plan| &plan.file.run);
+    super::with_scripts(&args.settings.inputs.script, 1, args.options.json, run, |scripts| {
         share(args, code, scripts)
     })
 }
@@ -128,6 +127,9 @@ fn share(args: &ShareArgs, code: Option<String>, scripts: &mut Scripts<'_>) -> R
         },
     };
     let mut plan = Launch::new(file, Some(args.run.clone()), &args.options)?;
+    if let Some(session) = scripts.sessions.first().filter(|_| revision::is_fresh(&plan)) {
+        revision::fit(&mut plan, &args.run, session)?;
+    }
     let (run, inputs) = (&plan.file.run, &mut plan.file.node.inputs);
     if run.schema.is_some() {
         refuse_if(
@@ -188,10 +190,12 @@ pub(crate) fn existing(args: &ShareArgs) -> Result<RunFile> {
 
 /// Makes a new run. Also returns whether its ticket was printed on the way. `None` if the user has stopped it.
 fn make_run(args: &ShareArgs, code: Option<String>) -> Result<Option<(RunFile, bool)>> {
+    let is_exposed = args.with_code || args.options.borrows_relays == Some(true);
     let admission =
-        admitted(args.admission.or(args.with_code.then_some(Admission::Invited)), &args.settings);
-    let is_alone =
-        admission == Admission::Invited && args.settings.shards != Shards::Own && !args.with_code;
+        admitted(args.admission.or(is_exposed.then_some(Admission::Invited)), &args.settings);
+    let is_alone = args.admission == Some(Admission::Invited)
+        && args.settings.shards != Shards::Own
+        && !args.with_code;
     let members = args.members.unwrap_or(if is_alone { 1 } else { 2 });
     let mut part = Participation::default();
     args.options.part.put_into(&mut part);

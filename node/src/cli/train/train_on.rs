@@ -5,8 +5,7 @@
 use std::path::Path;
 
 use anyhow::{Context, Result, ensure};
-use rumormill::base::keys::Scheme;
-use rumormill::run::manifest::{Founders, Manifest};
+use rumormill::run::manifest::{Admission, Founders, Manifest};
 
 use super::r#continue::{Sequel, follow, tell_changes};
 use super::share::ShareArgs;
@@ -14,15 +13,20 @@ use crate::cli::common::directory::directory_or_default;
 use crate::cli::model::replay::Replayed;
 use crate::config::run_file::RunFile;
 use crate::storage::checkpoint::write_base;
-use crate::storage::file::newest;
+use crate::storage::file::{newest, oldest};
 use crate::storage::identity::DirectoryLock;
+use crate::storage::log::LOG_NAME;
 use crate::storage::run_key;
 
 /// The flag, as commands have it.
 pub(crate) const FLAG: &str = "--train-on";
 
-/// Makes the creator's next run. `code` makes the hash of a new project, if there is to be one.
-pub(super) fn begin(args: &ShareArgs, code: impl FnOnce() -> Result<Option<String>>) -> Result<()> {
+/// Makes the creator's next run. It has the project of this hash, and this admission, if these are given.
+pub(super) fn begin(
+    args: &ShareArgs,
+    code: Option<String>,
+    admission: Option<Admission>,
+) -> Result<()> {
     let first = RunFile::read(&args.run).context("--train-on")?.run;
     ensure!(
         first.ruleset().next_runs,
@@ -34,15 +38,24 @@ pub(super) fn begin(args: &ShareArgs, code: impl FnOnce() -> Result<Option<Strin
             run_key::path_of(&args.run).display()
         )
     })?;
-    let directory = newest(&directory_or_default(
+    let mut directory = newest(&directory_or_default(
         args.options.data_dir.as_deref(),
         &first.ticket_id().short(),
     )?);
+    let last =
+        RunFile::read(&directory.join("run.toml")).map_or_else(|_| first.clone(), |file| file.run);
+    let (code, admission) = (code.or(last.code), admission.unwrap_or(last.admission));
+    if oldest(&directory) != directory && !directory.join(LOG_NAME).exists() {
+        // That run's script has failed before its node started.
+        drop(DirectoryLock::acquire(&directory)?);
+        std::fs::remove_dir_all(&directory).with_context(|| directory.display().to_string())?;
+        directory.pop();
+    }
     let _lock = DirectoryLock::acquire(&directory)?;
     let old = Replayed::read(&directory, false)
         .context("--train-on needs the --data-dir of the run's node")?;
     let run = &old.file.run;
-    if old.id.height == 0 {
+    if old.id.height == 0 && (&code, admission) == (&run.code, run.admission) {
         return Ok(());
     }
     let founders = match &run.founders {
@@ -64,29 +77,19 @@ pub(super) fn begin(args: &ShareArgs, code: impl FnOnce() -> Result<Option<Strin
     if let Some(seconds) = args.settings.seconds {
         next.time_limit_ms = (1000.0 * seconds).ceil() as u64;
     }
-    next.code = code()?.or(next.code);
+    next.code = code;
+    if next.admission == Admission::Open {
+        next.admission = admission;
+    }
     next.check()?;
     tell_changes(run, &next);
     follow(&directory, old.file.node.clone(), &next, |path| {
         write_base(path, &next, &old.state).map(drop)
     })?;
     say!(
-        "a new run goes on from the last model. Your friends give the same command as before, or `rumormill resume`"
+        "a new run goes on from the last model. Friends who wait follow it; others give the same command as before, or `rumormill resume`"
     );
     Ok(())
-}
-
-/// Whether the creator of `ours` trains on in `theirs`.
-pub(super) fn is_next(theirs: &Manifest, ours: &Manifest) -> bool {
-    let is_signed = |key| {
-        theirs
-            .continues
-            .is_some_and(|own| own.is_signed(Scheme::Ed25519, &key, &key, &theirs.base_hash))
-    };
-    theirs.tickets_of.is_some()
-        && theirs.run_id() != ours.run_id()
-        && (theirs.key, theirs.ticket_id()) == (ours.key, ours.ticket_id())
-        && ours.key.is_some_and(is_signed)
 }
 
 /// Writes the base model of the next run, if it is the last model of this data directory. Then it need not be fetched.

@@ -21,7 +21,6 @@ use super::join::{Destination, fetch};
 use super::launch::{self, Launch, OnStarted};
 use super::options::Options;
 use super::scripts::{Scripts, TRAINING};
-use super::train_on::is_next;
 use crate::cli::common::directory::saved_ticket;
 use crate::cli::runtime;
 use crate::config::script::{check_sizes, next_manifest, own_base};
@@ -156,7 +155,7 @@ impl Last {
             if let Response::Manifest(theirs) =
                 answer.context("the run's creator does not answer")?
                 && theirs.check().is_ok()
-                && is_next(&theirs, &plan.file.run)
+                && theirs.is_next_of(&plan.file.run)
                 && theirs.earlier_trainings >= session.training
             {
                 break theirs;
@@ -230,7 +229,7 @@ async fn give_up_if_passed(
     visit.is_quiet = true;
     while session.is_member().is_none() {
         if let Ok(Response::Manifest(theirs)) = visit.ask(&Request::Manifest).await
-            && is_next(&theirs, &run)
+            && theirs.is_next_of(&run)
             && theirs.earlier_trainings > session.training
             && session.leave_alone(&ahead(&theirs)).is_ok()
             && session.is_member() == Some(false)

@@ -3,6 +3,7 @@
 pub(crate) mod address_book;
 mod bans;
 pub(super) mod budget;
+pub(crate) mod friends;
 pub(crate) mod names;
 pub(crate) mod other_runs;
 pub(crate) mod presence;
@@ -23,7 +24,10 @@ use crate::daemon::peers::bans::BAN;
 use crate::daemon::peers::budget::Budget;
 use crate::daemon::peers::private_runs::Door;
 use crate::daemon::sync::DiskResult;
-use crate::net::{DownReason, Network, NetworkEvent, RequestId, ResponseToken, reservation_hint};
+use crate::net::{
+    DownReason, NO_HOLE, Network, NetworkEvent, REMEDIES, RequestId, ResponseToken,
+    reservation_hint,
+};
 use crate::storage::disk::Disk;
 use crate::storage::identity::{name_of, node_of, peer_of};
 
@@ -38,6 +42,9 @@ const SEEK_EVERY: Duration = Duration::from_secs(10);
 
 /// Time for which history that is on its way from one neighbor is not asked of another one.
 const HISTORY_WAIT: Duration = Duration::from_secs(60);
+
+/// Time between two warnings that no hole could be punched.
+const NO_HOLE_PAUSE: Duration = Duration::from_secs(300);
 
 /// A request of the protocol that is not answered yet.
 pub(super) struct Pending {
@@ -54,6 +61,9 @@ pub(crate) struct Peers {
     /// libp2p names of the connected neighbors.
     pub(super) links: BTreeMap<NodeId, PeerId>,
     pub(super) door: Door,
+    pub(crate) friends: friends::Friends,
+    /// Whether the run's creator has gone on with another project.
+    pub(super) is_superseded: bool,
     /// The nodes of whose refusal the user was told.
     told_refused: BTreeSet<NodeId>,
     offences: BTreeMap<NodeId, u32>,
@@ -73,6 +83,13 @@ pub(crate) struct Peers {
     seek_at: Instant,
     /// Why peers cannot be reached, as the user was told since their last connection. A reason is told once.
     unreachable: BTreeSet<(String, String)>,
+    /// When the user was last told that no hole could be punched.
+    told_no_hole: Option<Instant>,
+}
+
+/// Tells the user that a meeting through a public relay has led to nothing.
+pub(crate) fn tell_no_hole() {
+    say!("warning: a friend cannot connect: {NO_HOLE}. {REMEDIES}");
 }
 
 impl Peers {
@@ -90,9 +107,12 @@ impl Peers {
             book: directory.map(AddressBook::read),
             seek_at: Instant::now(),
             unreachable: BTreeSet::new(),
+            told_no_hole: None,
             foreign: BTreeSet::new(),
             neighbors,
             door,
+            friends: Default::default(),
+            is_superseded: false,
             told_refused: BTreeSet::new(),
             requests: BTreeMap::new(),
             links: BTreeMap::new(),
@@ -194,6 +214,10 @@ impl Peers {
                     reservation_hint(&reason),
                 );
             }
+            NetworkEvent::NoHole { peer, retry_in } => {
+                self.give_up(network, peer, retry_in);
+                self.on_no_hole(protocol, peer);
+            }
             NetworkEvent::DialFailed { peer: Some(peer), reason, retry_in, .. }
                 if self.may_be_away(protocol, network, age, peer) =>
             {
@@ -217,6 +241,18 @@ impl Peers {
             | NetworkEvent::Request { .. }
             | NetworkEvent::Response { .. } => {}
         }
+    }
+
+    /// Tells the user that no direct connection is possible. Between two members that have other neighbors, it is not needed.
+    fn on_no_hole(&mut self, protocol: &Protocol, peer: PeerId) {
+        let is_member =
+            node_of(peer).is_some_and(|node| protocol.state().roster().origin(&node).is_some());
+        let is_told = self.told_no_hole.is_some_and(|told| told.elapsed() < NO_HOLE_PAUSE);
+        if is_told || (is_member && !self.links.is_empty()) {
+            return debug!(%peer, "{NO_HOLE}");
+        }
+        self.told_no_hole = Some(Instant::now());
+        tell_no_hole();
     }
 
     /// Forgets a connection. Returns whether the peer had a link.

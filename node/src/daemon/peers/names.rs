@@ -1,6 +1,6 @@
 //! The names that people have given their nodes. Neighbors pass those of members on, and each node keeps them in its data directory.
 //!
-//! A name can pass for no other member's. It has only characters that Unicode allows in identifiers, and names that look alike are all
+//! A name can pass for no other member's. It has only visible characters, and names that look alike are all
 //! shown with the ends of their peer ids.
 
 use std::collections::BTreeMap;
@@ -14,6 +14,9 @@ use rumormill::base::keys::{Keys, Scheme};
 use rumormill::protocol::Protocol;
 use rumormill::protocol::message::{Request, Response};
 use rumormill::run::name::SignedName;
+use unicode_normalization::UnicodeNormalization;
+use unicode_normalization::char::is_combining_mark;
+use unicode_security::general_security_profile::IdentifierType;
 use unicode_security::{GeneralSecurityProfile, skeleton};
 
 use crate::daemon::sync::DiskResult;
@@ -44,30 +47,38 @@ const PAUSE: Duration = Duration::from_millis(500);
 /// # Errors
 /// It is too long, or has other characters than a name may have.
 pub(crate) fn parse(text: &str) -> Result<String, String> {
-    let is_letter = |letter: char| letter.is_alphanumeric() && letter.identifier_allowed();
-    let is_allowed = |letter: char| {
-        is_letter(letter) || " -_.'".contains(letter) || (!letter.is_ascii() && is_mark(letter))
+    let is_visible =
+        |letter: char| letter.identifier_type() != Some(IdentifierType::Default_Ignorable);
+    let is_allowed = |before: Option<char>, letter: char| match (before, letter) {
+        // Joiners belong to the spelling of Persian and of Indic scripts.
+        (Some(before), '\u{200c}' | '\u{200d}') => !before.is_ascii(),
+        (Some(_), ' ' | '-' | '_' | '.' | '\'' | '’' | '·' | '・') => true,
+        _ => {
+            is_visible(letter)
+                && (letter.is_alphanumeric() || (before.is_some() && is_combining_mark(letter)))
+        }
     };
-    let is_name =
-        text.starts_with(is_letter) && !text.ends_with(' ') && text.chars().all(is_allowed);
-    match is_name && text.chars().count() <= LETTERS_MAX {
-        true => Ok(text.into()),
-        false => Err(format!(
-            "expected at most {LETTERS_MAX} letters and digits, with blanks or - _ . ' between them"
-        )),
+    let mut pairs = [None].into_iter().chain(text.chars().map(Some)).zip(text.chars());
+    let expected = format!(
+        "expected at most {LETTERS_MAX} letters and digits, with blanks or - _ . ' between them"
+    );
+    match pairs.find(|(before, letter)| !is_allowed(*before, *letter)) {
+        Some((_, letter)) => {
+            Err(format!("{expected}, but it has {letter:?} (U+{:04X})", u32::from(letter)))
+        }
+        None if (1..=LETTERS_MAX).contains(&text.chars().count()) && !text.ends_with(' ') => {
+            Ok(text.into())
+        }
+        None => Err(expected),
     }
-}
-
-/// Whether a character is an accent, or a sign of a syllable.
-fn is_mark(letter: char) -> bool {
-    letter.identifier_allowed() && unicode_normalization::char::is_combining_mark(letter)
 }
 
 /// What names that look alike have in common.
 fn looks(name: &str) -> String {
+    let name = String::from_iter(name.nfkc());
     // A capital I looks like a small l, and a small i stands for it.
     let letters =
-        skeleton(name).flat_map(char::to_lowercase).filter(|letter| letter.is_alphanumeric());
+        skeleton(&name).flat_map(char::to_lowercase).filter(|letter| letter.is_alphanumeric());
     skeleton(&String::from_iter(letters).replace('i', "l")).collect()
 }
 
@@ -217,8 +228,20 @@ mod tests {
 
     #[test]
     fn a_name_has_only_letters_that_stay_text() {
-        for name in ["anna", "Zoë O'Neil", "Zoe\u{308}", "gpu-box_2", "李明", "नमस्ते"]
-        {
+        for name in [
+            "anna",
+            "Zoë O'Neil",
+            "Zoe\u{308}",
+            "gpu-box_2",
+            "李明",
+            "नमस्ते",
+            "น้ำ",
+            "山﨑",
+            "ジョン・スミス",
+            "علی\u{200c}رضا",
+            "ශ්\u{200d}රී",
+            "O’Neil",
+        ] {
             assert_eq!(parse(name).as_deref(), Ok(name));
         }
         let long = "a".repeat(33);
@@ -232,12 +255,15 @@ mod tests {
             "\u{1b}[31m",
             "a\u{202e}b",
             "\u{3164}",
+            "a\u{200d}b",
+            "a\u{fe0f}",
             "a (…b)",
             "…abc",
             &long,
         ] {
             assert!(parse(name).is_err(), "{name:?}");
         }
+        assert!(parse("a@b").unwrap_err().contains("'@'"));
     }
 
     #[test]
@@ -249,6 +275,7 @@ mod tests {
             ("Mi\u{430}", true),
             ("MIA", true),
             ("rnia", true),
+            ("𝐌ia", true),
             ("Max", false),
         ] {
             let mut names = Names::new(None, &mine, Some("Mia".into()));

@@ -35,6 +35,11 @@ impl Peers {
     ) {
         let ours = protocol.manifest();
         let certified = protocol.certified();
+        if self.door.inviter == Some(peer) && ours.has_scripts() && theirs.revises(ours) {
+            // Steps with the old project are not wanted, however many there are.
+            self.is_superseded = true;
+            return;
+        }
         if ours.key == theirs.key && ours.earlier_trainings != theirs.earlier_trainings {
             // Its script is in another training. Each member moves on with its own script.
             return self.dismiss(peer);

@@ -218,6 +218,9 @@ pub struct Status {
     pub excluded: Vec<String>,
     /// The injected fault, if there is one.
     pub fault: Option<Fault>,
+    /// How far the friends are that this node has invited to a run of scripts.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub friends: Vec<crate::daemon::peers::friends::FriendLine>,
 }
 
 /// A request on its way to the node's loop, with the place for its answer.
@@ -256,6 +259,10 @@ impl Status {
                 Bytes(link.bytes_sent as f64),
                 Bytes(link.bytes_received as f64)
             );
+        }
+        for (index, friend) in self.friends.iter().enumerate() {
+            text +=
+                &format!("{:<9} {}\n", if index == 0 { "friends" } else { "" }, friend.to_text());
         }
         text +=
             &format!("traffic   {} sent in this month\n", Bytes(self.bytes_sent_this_month as f64));

@@ -109,6 +109,7 @@ impl Inspector<'_> {
             resting: self.protocol.is_resting(),
             excluded: state.excluded().keys().filter_map(name).collect(),
             fault: self.faults.fault,
+            friends: self.peers.friends.lines(),
         }
     }
 

@@ -28,6 +28,7 @@ use std::time::{Duration, Instant};
 
 use libp2p::core::transport::PortUse;
 use libp2p::core::{ConnectedPoint, Endpoint};
+use libp2p::multiaddr::Protocol;
 use libp2p::swarm::behaviour::{ConnectionClosed, ConnectionEstablished};
 use libp2p::swarm::{
     CloseConnection, ConnectionDenied, ConnectionId, FromSwarm, NetworkBehaviour, THandler,
@@ -251,12 +252,13 @@ impl Behaviour {
             .remove(&event.connection_id)
             .expect("a handler was made for every connection that is established");
         let address = event.endpoint.get_remote_address().clone();
+        let is_quic = address.iter().any(|part| part == Protocol::QuicV1);
         let ranking = Ranking {
             relayed: event.endpoint.is_relayed(),
-            // In hole punching both ends dial, but one of them was told to act as the listener.
+            // In hole punching both ends dial. With TCP that is one connection, and one end was told to act as its listener.
             dialed_here: matches!(
                 event.endpoint,
-                ConnectedPoint::Dialer { role_override: Endpoint::Dialer, .. }
+                ConnectedPoint::Dialer { role_override, .. } if role_override.is_dialer() || is_quic
             ),
             established: Instant::now(),
         };

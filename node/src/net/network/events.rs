@@ -8,11 +8,12 @@ use libp2p::request_response::{self, OutboundFailure};
 use libp2p::swarm::{ConnectionId, DialError, SwarmEvent};
 use libp2p::{Multiaddr, PeerId, identify, kad, mdns, ping, relay};
 
+use super::meeting::Meeting;
 use super::{Connection, Network};
 use crate::net::address::{
     Reach, ip_of, is_dialable, is_loopback, is_relayed, reach, with_peer, without_peer,
 };
-use crate::net::behaviour::BehaviourEvent;
+use crate::net::behaviour::{AGENT, BehaviourEvent, VISITOR};
 use crate::net::event::{NetworkEvent, RequestError, ResponseToken};
 use crate::net::fetch::TooLong;
 use crate::net::redial::{AddressSource, DialTarget};
@@ -32,12 +33,20 @@ impl Network {
                 if self.relays.on_address(listener_id) {
                     self.swarm.remove_listener(listener_id);
                 }
+                if let Some(public) = self.public.as_mut().filter(|_| !is_relayed(&address)) {
+                    public.places.on_new_address(Instant::now());
+                }
                 self.events.push_back(NetworkEvent::Listening(address));
             }
             SwarmEvent::ExpiredListenAddr { address, .. } => {
                 self.swarm.remove_external_address(&without_peer(address));
             }
             SwarmEvent::ListenerClosed { listener_id, addresses, reason } => {
+                let public = self.public.as_mut();
+                if public.is_some_and(|own| own.places.on_closed(listener_id, Instant::now())) {
+                    tracing::debug!(?reason, "no reservation at a public relay");
+                    return self.reserve_public();
+                }
                 let reason = reason.err().map(|error| failure::innermost(&error).1);
                 let relay = self.relays.on_closed(listener_id, Instant::now());
                 self.events.extend(reason.map(|reason| match relay {
@@ -62,6 +71,7 @@ impl Network {
                     self.redial.on_disconnected(peer_id, Instant::now());
                     self.relays.on_disconnected(&peer_id);
                     self.relayed_for.remove(&peer_id);
+                    self.gate.set_own(peer_id, false);
                 }
             }
             SwarmEvent::OutgoingConnectionError { connection_id, peer_id, error } => {
@@ -89,20 +99,38 @@ impl Network {
         let address = endpoint.get_remote_address();
         let dialed = endpoint.is_dialer().then(|| address.clone());
         let relayed = endpoint.is_relayed();
-        let connection =
-            Connection { peer, dialed, relayed, round_trip: None, established: now, identified: 0 };
+        let is_meeting = self.swarm.behaviour().exchange.is_hidden(id);
+        let meeting = is_meeting.then(|| Meeting::new(now));
+        let connection = Connection {
+            peer,
+            dialed,
+            relayed,
+            meeting,
+            round_trip: None,
+            established: now,
+            identified: 0,
+        };
         self.connections.insert(id, connection);
         if let Some(Some(DialTarget::Address(address))) = self.dials.remove(&id) {
             self.redial.on_answered(&address, peer, now);
             self.swarm.behaviour_mut().limits.bypass_peer_id(&peer);
         }
-        self.redial.on_connected(peer, now);
-        tracing::debug!(%peer, %address, "connection");
+        match is_meeting {
+            true => self.redial.postpone(&DialTarget::Peer(peer), Duration::from_secs(1), now),
+            false => self.redial.on_connected(peer, now),
+        }
+        self.public.iter_mut().for_each(|public| public.places.on_reached(peer, now));
+        tracing::debug!(%peer, %address, is_meeting, "connection");
     }
 
     fn on_behaviour_event(&mut self, event: BehaviourEvent) {
         match event {
-            BehaviourEvent::Exchange(event) => self.events.push_back(event),
+            BehaviourEvent::Exchange(event) => {
+                if matches!(event, NetworkEvent::Connected { .. }) {
+                    self.end_meetings(Instant::now());
+                }
+                self.events.push_back(event);
+            }
             BehaviourEvent::Fetch(event) => self.on_fetch(event),
             BehaviourEvent::Ping(ping::Event { connection, result: Ok(round_trip), .. }) => {
                 if let Some(connection) = self.connections.get_mut(&connection) {
@@ -122,6 +150,7 @@ impl Network {
                 ..
             }) => {
                 self.relays.on_accepted(&relay_peer_id);
+                self.public.iter_mut().for_each(|own| own.places.on_accepted(relay_peer_id));
                 self.redial.hurry(Instant::now());
             }
             BehaviourEvent::AutonatClient(test) if test.result.is_err() => {
@@ -224,6 +253,29 @@ impl Network {
         self.swarm.behaviour_mut().identify.push(peers);
     }
 
+    /// Learns from a peer that this node has dialed directly whether there is a router in between, and whether that peer relays.
+    fn on_called(&mut self, peer: PeerId, address: &Multiaddr, info: &identify::Info) {
+        self.note_seen_at(&info.observed_addr);
+        let seen = ip_of(&info.observed_addr);
+        let mut own = self.swarm.listeners().chain(self.swarm.external_addresses());
+        let is_behind_router = !own.any(|own| !is_relayed(own) && ip_of(own) == seen);
+        if is_behind_router {
+            self.relays.need();
+        }
+        let mut named = self.config.relays.iter();
+        if named.any(|relay| without_peer(relay.clone()) == without_peer(address.clone())) {
+            self.relays.name(peer);
+        }
+        let is_named = self.relays.is_named(&peer);
+        self.gate.set_own(peer, is_named || info.agent_version.starts_with(AGENT));
+        let relays = info.protocols.contains(&relay::HOP_PROTOCOL_NAME) && self.gate.is_own(&peer);
+        // A relay in this node's own network is of no use to others.
+        let is_useful = is_behind_router || reach(address) == Reach::Public;
+        if relays && (is_named || (is_useful && !self.config.is_visitor)) {
+            self.relays.offer(peer, without_peer(address.clone()), Instant::now());
+        }
+    }
+
     /// Learns from a peer where it sees this node, what it speaks, and where it listens.
     fn on_identified(&mut self, id: ConnectionId, peer: PeerId, info: identify::Info) {
         let Some(connection) = self.connections.get_mut(&id) else { return };
@@ -235,7 +287,7 @@ impl Network {
             return self.ban(peer, IDENTIFY_PAUSE);
         }
         let (dialed, relayed) = (connection.dialed.clone(), connection.relayed);
-        let relays = info.protocols.contains(&relay::HOP_PROTOCOL_NAME);
+        let is_meeting = connection.meeting.is_some();
         // After hole punching, a connection from outside does not show that others reach this node.
         let is_punched = self
             .connections
@@ -246,33 +298,25 @@ impl Network {
             self.relay_advertised();
         }
         if let (Some(address), false) = (&dialed, relayed) {
-            let seen = ip_of(&info.observed_addr);
-            let mut own = self.swarm.listeners().chain(self.swarm.external_addresses());
-            let is_behind_router = !own.any(|own| !is_relayed(own) && ip_of(own) == seen);
-            if is_behind_router {
-                self.relays.need();
-            }
-            let mut named = self.config.relays.iter();
-            if named.any(|relay| without_peer(relay.clone()) == without_peer(address.clone())) {
-                self.relays.name(peer);
-            }
-            let is_named = self.relays.is_named(&peer);
-            // A relay in this node's own network is of no use to others.
-            let is_useful = is_behind_router || reach(address) == Reach::Public;
-            // A visitor listens nowhere, and nobody is to call it back.
-            if relays && (is_named || (is_useful && !self.config.listen.is_empty())) {
-                let address = without_peer(address.clone());
-                self.relays.offer(peer, address, Instant::now());
-            }
+            self.on_called(peer, address, &info);
         }
         // A peer's loopback addresses are useful only on the same machine.
-        let near = is_loopback(&info.observed_addr);
+        let near = is_loopback(&info.observed_addr) && !relayed;
         let announced = info.listen_addrs.into_iter().map(without_peer);
-        let announced =
-            announced.filter(|address| is_dialable(address) && (near || !is_loopback(address)));
-        let announced: Vec<Multiaddr> = announced.take(ANNOUNCED_ADDRESSES_MAX).collect();
+        let mut announced = Vec::from_iter(
+            announced.filter(|address| is_dialable(address) && (near || !is_loopback(address))),
+        );
+        // Others keep only the first ones, and a lookup replaces all relays.
+        announced.sort_by_cached_key(|address| reach(address) != Reach::PublicRelays);
+        announced.truncate(ANNOUNCED_ADDRESSES_MAX);
+        if is_meeting {
+            if info.agent_version.starts_with(AGENT) {
+                self.on_met(id, peer, announced);
+            }
+            return;
+        }
         // It only asks something, and is gone soon.
-        let is_visitor = announced.is_empty();
+        let is_visitor = announced.is_empty() || info.agent_version.ends_with(VISITOR);
         let mut addresses: Vec<Multiaddr> = dialed.into_iter().map(without_peer).collect();
         addresses.extend(announced);
         self.learn(peer, &addresses);

@@ -48,7 +48,7 @@ impl Findings {
     fn ips(&self) -> impl Iterator<Item = IpAddr> + '_ {
         self.addresses
             .iter()
-            .filter(|address| matches!(reach(address), Reach::Public | Reach::Private))
+            .filter(|address| matches!(reach(address), Reach::Public | Reach::Vpn | Reach::Private))
             .filter_map(ip_of)
     }
 
@@ -110,9 +110,9 @@ impl Findings {
             _ if is_open(self) || is_open(other) => Ok("neither machine hears the other by multicast, but one has a public address or a relay: join by its ticket".into()),
             _ if self.ips().any(|ours| other.ips().any(|theirs| is_same_network(ours, theirs))) => Err(
                 "the addresses look alike, but neither machine hears the other: in one network, turn off 'client isolation' in the router, or \
-                join by ticket; two homes need `rumormill relay`".into(),
+                join by ticket; two homes need `share --public-relays`".into(),
             ),
-            _ => Err("the machines are in different private networks: run `rumormill relay` on any server, and start the inviting node with --relay ADDRESS".into()),
+            _ => Err("the machines are in different private networks: start the inviting node with `share --public-relays`, or with the --relay ADDRESS of a `rumormill relay`".into()),
         }
     }
 }

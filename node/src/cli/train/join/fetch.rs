@@ -18,7 +18,7 @@ use crate::cli::common::rows::{COPY, Unfit, unfit};
 use crate::cli::common::visit::Visit;
 use crate::cli::runtime;
 use crate::cli::train::r#continue::follow;
-use crate::cli::train::launch::Launch;
+use crate::cli::train::launch::{Launch, Superseded};
 use crate::cli::train::save::has_ended;
 use crate::cli::train::train_on;
 use crate::config::busy::busy;
@@ -106,9 +106,7 @@ pub(super) fn newest(plan: Launch, destination: &Destination) -> Result<Launch> 
     let mut visit = destination.visit()?;
     let patience = std::mem::replace(&mut visit.patience, super::TELLING_WAIT);
     let next = match runtime.block_on(visit.ask(&Request::Manifest)) {
-        Ok(Response::Manifest(next)) if next.check().is_ok() && train_on::is_next(&next, run) => {
-            next
-        }
+        Ok(Response::Manifest(next)) if next.check().is_ok() && next.is_next_of(run) => next,
         _ => return Ok(plan),
     };
     say!("the run's creator trains on, and this node follows");
@@ -153,8 +151,9 @@ pub(super) fn base_of_script(
         // While this script has started, the creator's may have gone on to a later training.
         if let Response::Manifest(next) = visit.ask(&Request::Manifest).await?
             && next.check().is_ok()
-            && train_on::is_next(&next, run)
+            && next.is_next_of(run)
         {
+            ensure!(!next.revises(run), Superseded);
             *run = *next;
         }
         let base = download_base(&mut visit, run).await?;

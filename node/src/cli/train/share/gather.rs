@@ -24,6 +24,7 @@ use crate::config::node_settings::Participation;
 use crate::config::own_rows::FoundersRows;
 use crate::console::Unreachable;
 use crate::daemon::peers::private_runs::{refusal, tell_refused};
+use crate::daemon::peers::tell_no_hole;
 use crate::daemon::report::api::{self, Answer, Call, Handle, ProgressUpdate};
 use crate::net::{Network, NetworkConfig, NetworkEvent};
 use crate::storage::identity::{DirectoryLock, Identity, node_of};
@@ -137,6 +138,7 @@ impl Gathering {
                             tracing::info!("a friend has left; founders that are still missing: {}", self.missing());
                         }
                     }
+                    NetworkEvent::NoHole { .. } => tell_no_hole(),
                     _ => {}
                 },
                 Some(call) = calls.recv() => if let Call::Ask(request, reply) = call {

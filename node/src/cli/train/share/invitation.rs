@@ -10,18 +10,19 @@ use rumormill::base::keys::Keys;
 use rumormill::run::ruleset::Ruleset;
 
 use super::ShareArgs;
-use crate::cli::common::directory::kept_relays;
+use super::reach::{STRANGERS_LEARN, is_for_all};
+use crate::cli::common::directory::{kept_public_relays, kept_relays};
 use crate::cli::common::project::HASH_DIGITS;
 use crate::cli::train::invite::{command, secret, terms};
 use crate::cli::train::launch::OnStarted;
 use crate::config::ticket::TicketSecret;
 use crate::daemon::report::api::Handle;
-use crate::net::{Reach, reach};
+use crate::net::{Reach, has_public_relays, reach};
 
 /// Time for finding out how others reach this machine.
 const SEARCH_TIME: Duration = Duration::from_secs(6);
 
-/// Time for getting a place at a relay that the user has named.
+/// Time for getting a place at a relay.
 const RELAY_TIME: Duration = Duration::from_secs(20);
 
 /// What the user is told as soon as others can reach the node.
@@ -70,7 +71,8 @@ impl Invitation {
 
     /// What tells it, once the node runs.
     pub(super) fn teller(mut self, args: &ShareArgs, directory: &Path) -> Result<OnStarted> {
-        self.has_relay |= !kept_relays(directory, &args.options.relay)?.is_empty();
+        self.has_relay |= !kept_relays(directory, &args.options.relay)?.is_empty()
+            || kept_public_relays(directory, args.options.borrows_relays)?;
         Ok(Box::new(move |handle: Handle| {
             tokio::spawn(async move {
                 if let Err(error) = tell(handle, self).await {
@@ -84,12 +86,8 @@ impl Invitation {
 /// Waits until it is known how others reach this machine. Then prints the line for friends, and says where it works.
 async fn tell(mut handle: Handle, invitation: Invitation) -> Result<()> {
     let Invitation { run, secret, has_relay, exposed, addition } = invitation;
-    let is_ipv6 = |address: &Multiaddr| address.to_string().starts_with("/ip6/");
-    // An IPv6 address is there at once, but many friends cannot use it.
-    let is_enough = |address: &Multiaddr| match reach(address) {
-        Reach::Relayed => true,
-        Reach::Public => !has_relay && !is_ipv6(address),
-        Reach::Private | Reach::Loopback => false,
+    let is_enough = |address: &Multiaddr| {
+        reach(address) == Reach::Relayed || (!has_relay && is_for_all(address))
     };
     let found = handle.progress.wait_for(|progress| progress.addresses.iter().any(is_enough));
     // Without such an address, the ticket has those of the local network.
@@ -103,25 +101,7 @@ async fn tell(mut handle: Handle, invitation: Invitation) -> Result<()> {
     say!("\nSend this line to your friends:\n");
     crate::console::print(&line)?;
     addition.iter().for_each(|addition| say!("\nThey add {addition}"));
-    const RELAY: &str =
-        "run `rumormill relay` on any server, then `rumormill share --relay ADDRESS` here";
-    say!(
-        "\n{}\n",
-        match addresses.iter().map(reach).min() {
-            _ if addresses.iter().any(is_enough) =>
-                "It works from every network, unless a firewall blocks this machine's port.".into(),
-            _ if has_relay =>
-                "It works on this network only, because the relay does not answer: see `rumormill doctor --relay ADDRESS`."
-                    .into(),
-            Some(Reach::Public | Reach::Relayed) => format!(
-                "It works on this network, and for friends with IPv6 if no firewall is in between. For others, {RELAY}."
-            ),
-            Some(Reach::Private) =>
-                format!("It works on this network only. For friends elsewhere, {RELAY}."),
-            Some(Reach::Loopback) | None =>
-                "It works on this machine only, because this machine has no network.".into(),
-        }
-    );
+    say!("\n{}\n", where_it_works(&addresses, has_relay));
     if let Some(status_report) = handle.status_report().await {
         if let Some((_, founders @ 3..)) = status_report.gathering {
             say!("The first {founders} nodes will decide together which updates count.");
@@ -130,6 +110,39 @@ async fn tell(mut handle: Handle, invitation: Invitation) -> Result<()> {
     }
     say!("{exposed}\n");
     Ok(())
+}
+
+/// Where a ticket with these addresses works, and what helps friends elsewhere.
+fn where_it_works(addresses: &[Multiaddr], has_relay: bool) -> String {
+    const OTHERS: &str = "`share --public-relays` meets them through the public IPFS network; a VPN such as Tailscale, a forwarded port \
+        or a relay of your own work too";
+    let has = |kind: Reach| addresses.iter().any(|address| reach(address) == kind);
+    match () {
+        () if has_public_relays(addresses) && has(Reach::Relayed) => format!(
+            "It works from most homes, through relays of the public IPFS network, and also after this machine's address has changed. \
+             {STRANGERS_LEARN}"
+        ),
+        () if has_public_relays(addresses) => format!(
+            "No relay of the public IPFS network has answered yet; is this machine online, and do names resolve? The node keeps \
+             looking, and this ticket works as soon as it has one. {STRANGERS_LEARN}"
+        ),
+        () if has(Reach::Relayed) || (!has_relay && addresses.iter().any(is_for_all)) => {
+            "It works from every network, unless a firewall blocks this machine's port.".into()
+        }
+        () if has_relay => {
+            "It works on this network only, because the relay does not answer: see `rumormill doctor --relay ADDRESS`.".into()
+        }
+        () if has(Reach::Vpn) => format!(
+            "It works on this network, and from everywhere for friends in this machine's VPN. For others, {OTHERS}."
+        ),
+        () if has(Reach::Public) => format!(
+            "It works on this network, and for friends with IPv6 if no firewall is in between. For others, {OTHERS}."
+        ),
+        () if has(Reach::Private) => {
+            format!("It works on this network only. For friends elsewhere, {OTHERS}.")
+        }
+        () => "It works on this machine only, because this machine has no network.".into(),
+    }
 }
 
 /// What nodes without a ticket can get.

@@ -1,0 +1,197 @@
+//! A client of IPFS's DHT, which finds the relays that are nearest to a peer's key.
+//!
+//! It stores nothing there. It has an identity of its own and asks for a hash, so the DHT's servers learn no peer id of a run.
+
+use std::collections::BTreeMap;
+use std::num::NonZeroUsize;
+use std::sync::Arc;
+use std::time::Duration;
+
+use libp2p::futures::StreamExt;
+use libp2p::identity::Keypair;
+use libp2p::kad::store::MemoryStore;
+use libp2p::kad::{KBucketKey, QueryId, QueryInfo};
+use libp2p::multiaddr::Protocol;
+use libp2p::swarm::{ConnectionId, NetworkBehaviour, SwarmEvent};
+use libp2p::{Multiaddr, PeerId, Swarm, connection_limits, identify, kad, relay};
+
+use crate::net::address::{Reach, peer_of, reach, without_peer};
+use crate::net::behaviour::{AGENT_VERSION, connection_limits, identify};
+use crate::net::error::NetworkError;
+use crate::net::transport::{self, ByteCounts};
+
+/// A lookup ends after this time with what it has found. Its last seconds only wait for servers that are gone.
+const LOOKUP_TIME: Duration = Duration::from_secs(12);
+
+/// Servers that are asked at once, as in kubo.
+const PARALLELISM: NonZeroUsize = NonZeroUsize::new(10).expect("it is not 0");
+
+/// The longest answer, in bytes. Twenty servers with all their addresses exceed libp2p's default.
+const ANSWER_LEN_MAX: usize = 512 * 1024;
+
+/// A lookup's connections outlast it, since the relays among them are its result.
+const IDLE_TIME: Duration = Duration::from_secs(20);
+
+/// Maximum number of connections, and of dials.
+const CONNECTIONS_MAX: u32 = 192;
+
+#[derive(NetworkBehaviour)]
+#[behaviour(prelude = "libp2p::swarm::derive_prelude")]
+struct Client {
+    limits: connection_limits::Behaviour,
+    kad: kad::Behaviour<MemoryStore>,
+    identify: identify::Behaviour,
+}
+
+/// A relay's peer id and its address.
+pub(super) type Relay = (PeerId, Multiaddr);
+
+/// A connection to a server.
+struct Server {
+    dialed: Multiaddr,
+    /// Once it is known that it relays.
+    relay: Option<Relay>,
+}
+
+/// The client. It connects to nobody before the first lookup.
+pub(super) struct Search {
+    swarm: Swarm<Client>,
+    bootstrap: Vec<Multiaddr>,
+    servers: BTreeMap<ConnectionId, Server>,
+    /// The peer of each lookup that is under way.
+    lookups: Vec<(QueryId, PeerId)>,
+}
+
+/// The place of a peer's relays in the DHT. Servers expect a multihash of SHA-256's length.
+fn key_of(peer: PeerId) -> Vec<u8> {
+    let hash = blake3::derive_key("rumormill v1 place of public relays", &peer.to_bytes());
+    [&[0x12, 0x20], &hash[..]].concat()
+}
+
+/// The address at which to use a relay, if `dialed` has worked. A hole is punched with the kind of address at which the relay sees a
+/// node, and only IPv4 is in every home.
+fn best_address(dialed: &Multiaddr, named: Vec<Multiaddr>) -> Multiaddr {
+    let is_quic = dialed.iter().any(|part| part == Protocol::QuicV1);
+    let is_alike = |address: &Multiaddr| match Vec::from_iter(address)[..] {
+        [Protocol::Ip4(_), Protocol::Udp(_), Protocol::QuicV1] => is_quic,
+        [Protocol::Ip4(_), Protocol::Tcp(_)] => !is_quic,
+        _ => false,
+    };
+    let mut all = [dialed.clone()].into_iter().chain(named).map(without_peer);
+    all.find(|address| is_alike(address) && reach(address) == Reach::Public)
+        .unwrap_or_else(|| without_peer(dialed.clone()))
+}
+
+impl Search {
+    /// `bootstrap` has the addresses of the first servers, with their peer ids.
+    pub(super) fn new(
+        bootstrap: Vec<Multiaddr>,
+        bytes: &Arc<ByteCounts>,
+    ) -> Result<Search, NetworkError> {
+        let keypair = Keypair::generate_ed25519();
+        let local = keypair.public().to_peer_id();
+        let mut config = kad::Config::new(kad::PROTOCOL_NAME);
+        config
+            .set_query_timeout(LOOKUP_TIME)
+            .set_parallelism(PARALLELISM)
+            .set_max_packet_size(ANSWER_LEN_MAX)
+            .set_periodic_bootstrap_interval(None);
+        let mut kad = kad::Behaviour::with_config(local, MemoryStore::new(local), config);
+        kad.set_mode(Some(kad::Mode::Client));
+        let client = Client {
+            limits: connection_limits(CONNECTIONS_MAX, CONNECTIONS_MAX),
+            kad,
+            identify: identify(&keypair, AGENT_VERSION, true),
+        };
+        let transport = transport::to_public_hosts(&keypair, bytes, 2 * IDLE_TIME)?;
+        let config =
+            libp2p::swarm::Config::with_tokio_executor().with_idle_connection_timeout(IDLE_TIME);
+        let swarm = Swarm::new(transport, client, local, config);
+        Ok(Search { swarm, bootstrap, servers: BTreeMap::new(), lookups: Vec::new() })
+    }
+
+    /// Begins to look for the relays near a peer.
+    pub(super) fn look_up(&mut self, peer: PeerId) {
+        let kad = &mut self.swarm.behaviour_mut().kad;
+        for address in &self.bootstrap {
+            if let Some(server) = peer_of(address) {
+                kad.add_address(&server, address.clone());
+            }
+        }
+        self.lookups.push((kad.get_closest_peers(key_of(peer)), peer));
+    }
+
+    /// Waits for the end of a lookup. Returns its peer and the relays, the nearest one first. Dropping the future loses nothing.
+    pub(super) async fn next(&mut self) -> (PeerId, Vec<Relay>) {
+        loop {
+            let event = self.swarm.select_next_some().await;
+            // Kademlia would fill its whole table, which takes hundreds of connections.
+            for mut query in self.swarm.behaviour_mut().kad.iter_queries_mut() {
+                if matches!(query.info(), QueryInfo::Bootstrap { .. }) {
+                    query.finish();
+                }
+            }
+            if let Some(peer) = self.on_event(event) {
+                let key = KBucketKey::new(key_of(peer));
+                let mut relays =
+                    Vec::from_iter(self.servers.values().filter_map(|own| own.relay.clone()));
+                relays.sort_by_cached_key(|(relay, _)| key.distance(&KBucketKey::from(*relay)));
+                relays.dedup_by_key(|(relay, _)| *relay);
+                return (peer, relays);
+            }
+        }
+    }
+
+    /// Returns the peer of a lookup that has ended.
+    fn on_event(&mut self, event: SwarmEvent<ClientEvent>) -> Option<PeerId> {
+        match event {
+            SwarmEvent::ConnectionEstablished { connection_id, endpoint, .. } => {
+                let dialed = endpoint.get_remote_address().clone();
+                self.servers.insert(connection_id, Server { dialed, relay: None });
+            }
+            SwarmEvent::ConnectionClosed { connection_id, .. } => {
+                self.servers.remove(&connection_id);
+            }
+            SwarmEvent::Behaviour(ClientEvent::Identify(identify::Event::Received {
+                connection_id,
+                peer_id,
+                info,
+            })) => {
+                let server = self.servers.get_mut(&connection_id)?;
+                let relays = info.protocols.contains(&relay::HOP_PROTOCOL_NAME);
+                server.relay =
+                    relays.then(|| (peer_id, best_address(&server.dialed, info.listen_addrs)));
+            }
+            SwarmEvent::Behaviour(ClientEvent::Kad(kad::Event::OutboundQueryProgressed {
+                id,
+                ..
+            })) => return Some(self.lookups.extract_if(.., |(own, _)| *own == id).next()?.1),
+            event => tracing::trace!(?event, "public DHT"),
+        }
+        None
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_relay_is_used_at_a_public_ipv4_address_of_the_kind_that_has_worked() {
+        let named = [
+            "/ip4/10.0.0.1/udp/4001/quic-v1",
+            "/ip4/198.51.100.7/udp/4001/quic-v1/webtransport",
+            "/ip4/198.51.100.7/tcp/4001",
+            "/ip4/198.51.100.7/udp/4001/quic-v1",
+        ];
+        for (dialed, count, best) in [
+            ("/ip6/2001:db8::1/udp/4001/quic-v1", 4, named[3]),
+            ("/dnsaddr/relay.example.org", 4, named[2]),
+            ("/ip4/198.51.100.8/tcp/1", 4, "/ip4/198.51.100.8/tcp/1"),
+            ("/dnsaddr/relay.example.org", 2, "/dnsaddr/relay.example.org"),
+        ] {
+            let named = named[..count].iter().map(|own| own.parse().unwrap()).collect();
+            assert_eq!(best_address(&dialed.parse().unwrap(), named).to_string(), best);
+        }
+    }
+}
