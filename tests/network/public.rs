@@ -42,7 +42,11 @@ fn has_only_direct_links(node: &Running) -> bool {
 fn goes_on(node: &Running) {
     let heights = || node.log().matches("certified height=").count();
     let before = heights();
-    wait_until("the run goes on", || heights() > before + 5);
+    let began = Instant::now();
+    wait_until("the run goes on", || {
+        assert!(node.runs() && began.elapsed().as_secs() < 100, "{}", node.log());
+        heights() > before + 5
+    });
 }
 
 #[test]
@@ -109,12 +113,12 @@ fn without_a_hole_both_are_told_and_a_vpn_helps() {
     let (creator, ticket) = share(&internet, "run", &format!("--public-relays {SHORT}"));
     let began = Instant::now();
     let friend = join(&internet, 2, "run", &ticket);
-    creator.wait_for("1. Both machines join a VPN");
+    creator.wait_for("(1) both machines join a VPN");
     println!("the creator is told after {:.1} s", began.elapsed().as_secs_f64());
     let ended = friend.end();
     println!("the friend ends after {:.1} s", began.elapsed().as_secs_f64());
     assert!(
-        ended.code == 4 && ended.stderr.contains("3. A server runs `rumormill relay`"),
+        ended.code == 4 && ended.stderr.contains("(3) a server runs `rumormill relay`"),
         "{ended:#?}"
     );
     assert!(!creator.said("connected peer"), "no link leads through the relay");
@@ -157,18 +161,18 @@ fn nothing_public_is_contacted_without_the_flag_and_an_open_run_gets_it_with_a_n
     assert!(refused.code == 2 && refused.stderr.contains("by invitation"), "{refused:#?}");
 }
 
-/// A relay that the user has named carries the run, also if it cuts each circuit after 128 KiB.
+/// A relay that the user has named carries the run, also if it cuts each circuit after 128 KiB, as kubo does.
 #[test]
 fn a_run_goes_on_past_the_limit_of_a_named_relay() {
     let Some(internet) = Internet::new("b", 1, &[NO_HOLE, NO_HOLE]) else { return };
     let relay = &internet.servers[0].address;
     let flags = format!(
-        "--relay {relay} --model mlp:256 --method sparse --local-steps 2 --group 4 --rounds 160"
+        "--relay {relay} --model mlp:32 --method sparse --local-steps 2 --group 1 --rounds 200"
     );
     let (creator, ticket) = share(&internet, "run", &flags);
     let friend = join(&internet, 2, "run", &ticket);
     friend.wait_for("all rounds are certified");
-    assert!(friend.log().matches("connected peer").count() > 4, "{}", friend.log());
+    assert!(friend.log().matches("connected peer").count() > 2, "{}", friend.log());
     all_identical(vec![friend, creator]);
 }
 

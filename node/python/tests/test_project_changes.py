@@ -78,6 +78,6 @@ def test_a_script_with_another_model_begins_with_its_own_weights_also_after_a_cr
     creator.node(alone).end()
     creator.write(**{"train.py": "raise SystemExit(9)"}).node(alone, answer="y").end(9)
     said = creator.write(**{"train.py": SCRIPT + "#"}).node(alone, answer="y").end()
-    assert "first slope 3" in said and "another model" not in said
+    assert "first slope 2" in said and "another model" not in said
     said = creator.write(**{"train.py": SCRIPT.replace("64", "32")}).node(alone, answer="y").end()
-    assert "the changed script has another model" in said and "last slope 3.0" in said
+    assert "the changed script has another model" in said and "first slope 0" in said

@@ -37,10 +37,16 @@ impl std::fmt::Display for Reach {
     }
 }
 
-/// Whether others can dial it: not through two relays, and not an address that needs the name of an interface.
+/// Whether others can dial it: not through two relays, not by a transport of browsers, and not with the name of an interface.
 pub(super) fn is_dialable(address: &Multiaddr) -> bool {
     let circuits = address.iter().filter(|part| *part == Protocol::P2pCircuit).count();
-    circuits <= 1 && !is_link_local(address)
+    let is_for_browsers = |part: Protocol<'_>| {
+        matches!(
+            part,
+            Protocol::WebTransport | Protocol::WebRTCDirect | Protocol::Ws(_) | Protocol::Wss(_)
+        )
+    };
+    circuits <= 1 && !is_link_local(address) && !address.iter().any(is_for_browsers)
 }
 
 /// From where this address can be reached.

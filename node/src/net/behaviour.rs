@@ -44,7 +44,7 @@ pub(super) struct Behaviour {
     pub(super) relay: Toggle<relay::Behaviour>,
     pub(super) dcutr: Toggle<dcutr::Behaviour>,
     upnp: Toggle<upnp::tokio::Behaviour>,
-    autonat_client: Toggle<autonat::v2::client::Behaviour>,
+    autonat_client: Gated<Toggle<autonat::v2::client::Behaviour>>,
     autonat_server: Toggle<autonat::v2::server::Behaviour>,
 }
 
@@ -139,7 +139,10 @@ impl Behaviour {
                 .into(),
             dcutr: nat.then(|| dcutr::Behaviour::new(local)).into(),
             upnp: nat.then(upnp::tokio::Behaviour::default).into(),
-            autonat_client: nat.then(autonat::v2::client::Behaviour::default).into(),
+            autonat_client: Gated::unless_borrowed(
+                nat.then(autonat::v2::client::Behaviour::default).into(),
+                gate,
+            ),
             autonat_server: nat.then(autonat::v2::server::Behaviour::default).into(),
             relay_client: relay_client.into(),
         })

@@ -18,11 +18,9 @@ pub const NO_HOLE: &str =
     "both machines have met through a public relay, but their routers allow no direct connection";
 
 /// What helps two homes that cannot connect, easiest first.
-pub const REMEDIES: &str = "What helps, easiest first:
-  1. Both machines join a VPN such as Tailscale.
-  2. The creator's router forwards a port, such as 4001, and `share` gets --listen 0.0.0.0:4001 --announce PUBLIC-ADDRESS:4001.
-  3. A server runs `rumormill relay`, and `share` gets --relay ADDRESS.
-Then the creator starts `share` again, and sends its new ticket.";
+pub const REMEDIES: &str = "What helps, easiest first: (1) both machines join a VPN such as Tailscale; (2) the creator's router forwards \
+    a port, and `share` gets --listen 0.0.0.0:PORT --announce PUBLIC-ADDRESS:PORT; (3) a server runs `rumormill relay`, and `share` gets \
+    --relay ADDRESS. Then the creator starts `share` again, and sends its new ticket";
 
 /// The address of the failed dial (the best one, if there were several), the cause and the likely remedy.
 pub(super) fn describe(error: &DialError) -> (Option<Multiaddr>, String, &'static str) {

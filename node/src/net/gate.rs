@@ -16,7 +16,7 @@ use libp2p::swarm::{
 use libp2p::{Multiaddr, PeerId};
 use parking_lot::Mutex;
 
-use super::address::relay_of;
+use super::address::{is_relayed, relay_of};
 
 /// Says which relays are borrowed. Its clones share their knowledge.
 #[derive(Clone, Debug)]
@@ -122,6 +122,8 @@ impl<B: NetworkBehaviour> NetworkBehaviour for Gated<B> {
     fn on_swarm_event(&mut self, event: FromSwarm<'_>) {
         let is_hidden = match event {
             FromSwarm::NewListenAddr(new) => self.gate.is_borrowed(new.addr),
+            // AutoNAT would have peers call this node there, and each call would punch another hole.
+            FromSwarm::NewExternalAddrCandidate(new) => is_relayed(new.addr),
             FromSwarm::ConnectionEstablished(ConnectionEstablished { connection_id, .. })
             | FromSwarm::AddressChange(AddressChange { connection_id, .. }) => {
                 self.is_hidden(connection_id)

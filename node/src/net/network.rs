@@ -16,7 +16,8 @@ use libp2p::swarm::{ConnectionId, DialError};
 use libp2p::{Multiaddr, PeerId, Swarm, relay};
 
 use super::address::{
-    Reach, advertised, peer_of, reach, relay_of, with_local_name_resolved, with_peer, without_peer,
+    Reach, advertised, is_relayed, peer_of, reach, relay_of, with_local_name_resolved, with_peer,
+    without_peer,
 };
 use super::behaviour::Behaviour;
 use super::config::NetworkConfig;
@@ -435,6 +436,11 @@ impl Network {
                         self.redial.postpone(&target, *until - now, now);
                         continue;
                     }
+                    // A meeting is under way.
+                    None if self.swarm.is_connected(peer) => {
+                        self.redial.postpone(&target, Duration::from_secs(1), now);
+                        continue;
+                    }
                     None => self.peer_options(*peer, addresses),
                 },
                 DialTarget::Address(address) => self.address_options(address.clone()),
@@ -465,9 +471,12 @@ impl Network {
             addresses.append(&mut ways);
         }
         addresses.retain(|address| !self.is_own(address));
-        let options = DialOpts::peer_id(peer)
-            .condition(PeerCondition::DisconnectedAndNotDialing)
-            .addresses(addresses);
+        // After a call through a relay, attempts at a hole may go on for half a minute.
+        let condition = match addresses.iter().any(is_relayed) {
+            true => PeerCondition::Disconnected,
+            false => PeerCondition::DisconnectedAndNotDialing,
+        };
+        let options = DialOpts::peer_id(peer).condition(condition).addresses(addresses);
         // Hole punching needs dials from the listening port. Without it, such dials would only collide with sockets in
         // TIME_WAIT.
         if self.config.nat { options.build() } else { options.allocate_new_port().build() }

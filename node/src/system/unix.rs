@@ -342,11 +342,7 @@ pub(super) fn path_of_bytes(bytes: &[u8]) -> PathBuf {
 }
 
 /// The program that a shell would start for this name, in this folder and with this `PATH`. Here, the system finds it by itself.
-pub(crate) fn find_program(
-    name: &str,
-    _folder: &Path,
-    _path: &[PathBuf],
-) -> PathBuf {
+pub(crate) fn find_program(name: &str, _folder: &Path, _path: &[PathBuf]) -> PathBuf {
     name.into()
 }
 

@@ -96,7 +96,9 @@ fn no_peer_warning(progress: &ProgressUpdate, other_runs: usize) -> String {
         text += "There are nodes of other runs here: every machine needs the same run.toml, or `rumormill join`. ";
     }
     match progress.addresses.first() {
-        _ if has_public_relays(&progress.addresses) => text += "Friends need this run's ticket. ",
+        _ if has_public_relays(&progress.addresses) => {
+            text += "Members meet through public relays. "
+        }
         Some(address) => {
             text += &format!("On another machine run: rumormill join {address} ");
             text += match reach(address) {

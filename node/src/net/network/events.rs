@@ -150,7 +150,8 @@ impl Network {
                 ..
             }) => {
                 self.relays.on_accepted(&relay_peer_id);
-                self.public.iter_mut().for_each(|own| own.places.on_accepted(relay_peer_id));
+                let near = self.public.as_mut().map(|own| own.places.on_accepted(relay_peer_id));
+                near.into_iter().flatten().for_each(|peer| self.call_at_relays(peer));
                 self.redial.hurry(Instant::now());
             }
             BehaviourEvent::AutonatClient(test) if test.result.is_err() => {

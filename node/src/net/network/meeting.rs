@@ -79,9 +79,13 @@ impl Network {
     pub(super) fn on_found(&mut self, peer: PeerId, far: Vec<PeerId>) {
         far.into_iter().for_each(|relay| self.disconnect(relay));
         self.reserve_public();
+        self.call_at_relays(peer);
+    }
+
+    /// Calls a wanted peer at its relays at once. Another dial may still wait for addresses that are silent.
+    pub(super) fn call_at_relays(&mut self, peer: PeerId) {
         let is_sought = self.redial.wants(peer) && !self.swarm.is_connected(&peer);
         if let Some(public) = self.public.as_mut().filter(|_| is_sought) {
-            // Another dial may still wait for addresses that are silent.
             let ways = public.places.ways_to(peer, Instant::now());
             let options = DialOpts::peer_id(peer).condition(PeerCondition::Disconnected);
             // The regular dials report failures.

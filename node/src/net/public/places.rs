@@ -145,9 +145,11 @@ impl Places {
         self.asked.insert(listener, (relay, false));
     }
 
-    /// Notes that a relay has agreed.
-    pub(in crate::net) fn on_accepted(&mut self, relay: PeerId) {
+    /// Notes that a relay has agreed. Returns the peers that may be there, too: libp2p gives a call up while it connects to its relay.
+    pub(in crate::net) fn on_accepted(&mut self, relay: PeerId) -> Vec<PeerId> {
         self.asked.values_mut().for_each(|(asked, agreed)| *agreed |= *asked == relay);
+        let is_there = |own: &Lookups| own.found.iter().any(|(near, _)| *near == relay);
+        self.lookups.iter().filter(|(_, own)| is_there(own)).map(|(peer, _)| *peer).collect()
     }
 
     /// Notes that a listener has ended. Returns whether it was a reservation here.

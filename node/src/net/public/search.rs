@@ -5,12 +5,12 @@
 use std::collections::BTreeMap;
 use std::num::NonZeroUsize;
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use libp2p::futures::StreamExt;
 use libp2p::identity::Keypair;
 use libp2p::kad::store::MemoryStore;
-use libp2p::kad::{KBucketKey, QueryId, QueryInfo};
+use libp2p::kad::{KBucketKey, QueryId};
 use libp2p::multiaddr::Protocol;
 use libp2p::swarm::{ConnectionId, NetworkBehaviour, SwarmEvent};
 use libp2p::{Multiaddr, PeerId, Swarm, connection_limits, identify, kad, relay};
@@ -20,8 +20,11 @@ use crate::net::behaviour::{AGENT_VERSION, connection_limits, identify};
 use crate::net::error::NetworkError;
 use crate::net::transport::{self, ByteCounts};
 
-/// A lookup ends after this time with what it has found. Its last seconds only wait for servers that are gone.
+/// A lookup ends after this time with what it has found.
 const LOOKUP_TIME: Duration = Duration::from_secs(12);
+
+/// It ends sooner if it has asked all near servers, and none has answered for this time. Some of them are always gone.
+const QUIET_TIME: Duration = Duration::from_millis(1500);
 
 /// Servers that are asked at once, as in kubo.
 const PARALLELISM: NonZeroUsize = NonZeroUsize::new(10).expect("it is not 0");
@@ -53,13 +56,20 @@ struct Server {
     relay: Option<Relay>,
 }
 
+/// A lookup that is under way.
+struct Lookup {
+    query: QueryId,
+    peer: PeerId,
+    /// The number of answers so far, and when it has last changed.
+    answers: (u32, Instant),
+}
+
 /// The client. It connects to nobody before the first lookup.
 pub(super) struct Search {
     swarm: Swarm<Client>,
     bootstrap: Vec<Multiaddr>,
     servers: BTreeMap<ConnectionId, Server>,
-    /// The peer of each lookup that is under way.
-    lookups: Vec<(QueryId, PeerId)>,
+    lookups: Vec<Lookup>,
 }
 
 /// The place of a peer's relays in the DHT. Servers expect a multihash of SHA-256's length.
@@ -118,19 +128,37 @@ impl Search {
                 kad.add_address(&server, address.clone());
             }
         }
-        self.lookups.push((kad.get_closest_peers(key_of(peer)), peer));
+        let query = kad.get_closest_peers(key_of(peer));
+        self.lookups.push(Lookup { query, peer, answers: (0, Instant::now()) });
+    }
+
+    /// Ends the queries that are not worth their time. Returns whether to look again soon: an answer causes no event.
+    fn prune(&mut self, now: Instant) -> bool {
+        for mut query in self.swarm.behaviour_mut().kad.iter_queries_mut() {
+            // Kademlia would fill its whole table, which takes hundreds of connections.
+            let Some(lookup) = self.lookups.iter_mut().find(|own| own.query == query.id()) else {
+                query.finish();
+                continue;
+            };
+            let (answers, pending) = (query.stats().num_successes(), query.stats().num_pending());
+            if answers != lookup.answers.0 {
+                lookup.answers = (answers, now);
+            }
+            let due = lookup.answers.1 + QUIET_TIME;
+            if due <= now && answers > 0 && (pending as usize) < PARALLELISM.get() {
+                query.finish();
+            }
+        }
+        !self.lookups.is_empty()
     }
 
     /// Waits for the end of a lookup. Returns its peer and the relays, the nearest one first. Dropping the future loses nothing.
     pub(super) async fn next(&mut self) -> (PeerId, Vec<Relay>) {
         loop {
-            let event = self.swarm.select_next_some().await;
-            // Kademlia would fill its whole table, which takes hundreds of connections.
-            for mut query in self.swarm.behaviour_mut().kad.iter_queries_mut() {
-                if matches!(query.info(), QueryInfo::Bootstrap { .. }) {
-                    query.finish();
-                }
-            }
+            let wait = if self.prune(Instant::now()) { QUIET_TIME / 6 } else { Duration::MAX };
+            let Ok(event) = tokio::time::timeout(wait, self.swarm.select_next_some()).await else {
+                continue;
+            };
             if let Some(peer) = self.on_event(event) {
                 let key = KBucketKey::new(key_of(peer));
                 let mut relays =
@@ -165,7 +193,7 @@ impl Search {
             SwarmEvent::Behaviour(ClientEvent::Kad(kad::Event::OutboundQueryProgressed {
                 id,
                 ..
-            })) => return Some(self.lookups.extract_if(.., |(own, _)| *own == id).next()?.1),
+            })) => return Some(self.lookups.extract_if(.., |own| own.query == id).next()?.peer),
             event => tracing::trace!(?event, "public DHT"),
         }
         None
