@@ -30,7 +30,7 @@ pub(super) struct Internet {
 const NAME_SERVER: &str = "11.0.0.100";
 
 /// Makes the repository of a server, and returns its peer id. Those of the public bootstrap nodes are of RSA keys.
-fn init(repository: &Path, is_rsa: bool, bootstrap: &[String]) -> String {
+fn init(repository: &Path, is_rsa: bool, bootstrap: &[String], relay: &Value) -> String {
     let key = if is_rsa { "--algorithm=rsa" } else { "--algorithm=ed25519" };
     let words = ["--repo-dir", text(repository), "init", key, "--profile=autoconf-off"];
     does("ipfs", &words).unwrap();
@@ -39,6 +39,7 @@ fn init(repository: &Path, is_rsa: bool, bootstrap: &[String]) -> String {
     config["Bootstrap"] = json!(bootstrap);
     config["Routing"] = json!({"Type": "dhtserver"});
     config["Discovery"] = json!({"MDNS": {"Enabled": false}});
+    config["Swarm"]["RelayService"] = relay.clone();
     config["AutoTLS"] = json!({"Enabled": false});
     // It relays only once it knows that others reach it, which few servers cannot confirm.
     config["Internal"] = json!({"Libp2pForceReachability": "public"});
@@ -49,6 +50,16 @@ fn init(repository: &Path, is_rsa: bool, bootstrap: &[String]) -> String {
 impl Internet {
     /// Homes `h1`, `h2`, …, each with the way in which its router chooses ports. `None` if this machine lacks something.
     pub(super) fn new(tag: &str, servers: usize, homes: &[&str]) -> Option<Internet> {
+        Internet::with_relays(tag, servers, homes, &json!({}))
+    }
+
+    /// `relay` has settings that replace kubo's own.
+    pub(super) fn with_relays(
+        tag: &str,
+        servers: usize,
+        homes: &[&str],
+        relay: &Value,
+    ) -> Option<Internet> {
         if does("ipfs", &["--version"]).and_then(|_| does("dnsmasq", &["--version"])).is_err() {
             skip("the programs ipfs (kubo) and dnsmasq");
             return None;
@@ -64,7 +75,7 @@ impl Internet {
         let (folder, mut first) = (folder(), Vec::new());
         let start = |number: usize| {
             let repository = folder.path().join(format!("p{number}"));
-            let id = init(&repository, number == 1, &first);
+            let id = init(&repository, number == 1, &first, relay);
             let address = format!("/ip4/11.{number}.0.1/tcp/4001/p2p/{id}");
             first.extend((number == 1).then(|| address.clone()));
             let mut command = Command::new("ipfs");

@@ -161,19 +161,20 @@ fn nothing_public_is_contacted_without_the_flag_and_an_open_run_gets_it_with_a_n
     assert!(refused.code == 2 && refused.stderr.contains("by invitation"), "{refused:#?}");
 }
 
-/// A relay that the user has named carries the run, also if it cuts each circuit after 128 KiB, as kubo does.
+/// A relay that the user has named carries the run, also if it cuts each circuit after some bytes.
 #[test]
 fn a_run_goes_on_past_the_limit_of_a_named_relay() {
-    let Some(internet) = Internet::new("b", 1, &[NO_HOLE, NO_HOLE]) else { return };
+    let limit = serde_json::json!({"ConnectionDataLimit": 2_000_000});
+    let Some(internet) = Internet::with_relays("b", 1, &[NO_HOLE, NO_HOLE], &limit) else { return };
     let relay = &internet.servers[0].address;
     let flags = format!(
-        "--relay {relay} --model mlp:32 --method sparse --local-steps 2 --group 1 --rounds 200"
+        "--relay {relay} --model mlp:256 --method sparse --local-steps 2 --group 1 --rounds 100000"
     );
-    let (creator, ticket) = share(&internet, "run", &flags);
+    let (_creator, ticket) = share(&internet, "run", &flags);
     let friend = join(&internet, 2, "run", &ticket);
-    friend.wait_for("all rounds are certified");
-    assert!(friend.log().matches("connected peer").count() > 2, "{}", friend.log());
-    all_identical(vec![friend, creator]);
+    wait_until("two circuits are cut", || friend.log().matches(" disconnected peer").count() >= 2);
+    goes_on(&friend);
+    assert!(!has_only_direct_links(&friend));
 }
 
 /// The figure of the manual: `cargo test sweep_of_pairs -- --ignored --nocapture`.

@@ -129,6 +129,7 @@ fn share(args: &ShareArgs, code: Option<String>, scripts: &mut Scripts<'_>) -> R
     let mut plan = Launch::new(file, Some(args.run.clone()), &args.options)?;
     if let Some(session) = scripts.sessions.first().filter(|_| revision::is_fresh(&plan)) {
         revision::fit(&mut plan, &args.run, session)?;
+        plan.is_new = true;
     }
     let (run, inputs) = (&plan.file.run, &mut plan.file.node.inputs);
     if run.schema.is_some() {

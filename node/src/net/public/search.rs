@@ -32,7 +32,7 @@ const PARALLELISM: NonZeroUsize = NonZeroUsize::new(10).expect("it is not 0");
 /// The longest answer, in bytes. Twenty servers with all their addresses exceed libp2p's default.
 const ANSWER_LEN_MAX: usize = 512 * 1024;
 
-/// A lookup's connections outlast it, since the relays among them are its result.
+/// No connection is idle for this time during a lookup. That matters, since the relays among them are its result.
 const IDLE_TIME: Duration = Duration::from_secs(20);
 
 /// Maximum number of connections, and of dials.
@@ -165,6 +165,10 @@ impl Search {
                     Vec::from_iter(self.servers.values().filter_map(|own| own.relay.clone()));
                 relays.sort_by_cached_key(|(relay, _)| key.distance(&KBucketKey::from(*relay)));
                 relays.dedup_by_key(|(relay, _)| *relay);
+                // After a change of this machine's address, they would only hold the next lookup up.
+                for id in self.servers.keys().filter(|_| self.lookups.is_empty()) {
+                    self.swarm.close_connection(*id);
+                }
                 return (peer, relays);
             }
         }
