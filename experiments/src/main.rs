@@ -12,7 +12,7 @@ use rayon::prelude::*;
 
 use rumormill_experiments::check::{explore, learn, vectors};
 use rumormill_experiments::measure::attack_table::AttackTable;
-use rumormill_experiments::measure::{compare, scale, spread, sweep};
+use rumormill_experiments::measure::{black_box, compare, scale, spread, sweep};
 use rumormill_experiments::reproduce;
 use rumormill_experiments::scenario::{self, Usage, plot};
 use rumormill_simulator::soak;
@@ -85,6 +85,8 @@ enum LabCommand {
     /// Compare attacks, aggregation rules and shares of faulty nodes: the accuracy that honest nodes lose, as a table and
     /// a heat map. Exits with 1 unless all honest nodes end with the same model.
     AttackTable(Box<AttackTable>),
+    /// Let simulated members minimize a black box. Prints when they solve it. Exits with 1 if an honest member is excluded.
+    BlackBox(black_box::BlackBoxArgs),
     /// Run every algorithm on one problem. Prints bytes sent, gradients or probes, and the result reached.
     Compare(Box<compare::CompareArgs>),
     /// Simulate a large network of the combined protocol and print what it costs. Exits with 1 unless all nodes end
@@ -158,6 +160,7 @@ fn run(command: LabCommand) -> Result<bool> {
         LabCommand::Sweep(args) => sweep::run(&args),
         LabCommand::Plot { trace, out } => plot::run(&trace, &out).map(|()| true),
         LabCommand::AttackTable(table) => table.run(),
+        LabCommand::BlackBox(args) => Ok(args.run()),
         LabCommand::Compare(args) => compare::run(&args).map(|()| true),
         LabCommand::BenchSim(scale) => scale.run(),
         #[cfg(feature = "language")]

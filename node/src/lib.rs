@@ -8,6 +8,7 @@
 #[macro_use]
 mod console;
 
+pub mod black_box;
 pub mod cli;
 pub mod config;
 pub mod daemon;

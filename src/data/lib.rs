@@ -34,6 +34,7 @@ pub mod schema;
 pub mod shard;
 mod sheet;
 pub mod source;
+pub mod start;
 pub mod summary;
 pub mod tabular;
 pub mod text;

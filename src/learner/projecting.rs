@@ -5,6 +5,7 @@ use crate::base::id::{NodeId, Round};
 use crate::model::objective::{Minibatch, Objective};
 use crate::model::params::{Mark, State};
 use crate::run::manifest::Manifest;
+use crate::subspace::black_box;
 use crate::subspace::job::{Assignment, SimulatedMember, Trail};
 use crate::subspace::learning_rate::Distance;
 use crate::subspace::projected_gradient::Gradient;
@@ -22,6 +23,7 @@ pub(super) struct Projecting {
     pub(super) slots: usize,
     /// See [`Manifest::probe_factor`].
     probe_factor: usize,
+    is_black_box: bool,
     /// The base model, if the distance from it is needed.
     base: Option<State>,
     /// The model of two heights ago, on which the assignments of others are repeated. Only a member that audits has one.
@@ -41,6 +43,7 @@ impl Projecting {
         Projecting {
             slots: manifest.subspace.slots_per_round as usize,
             probe_factor: manifest.probe_factor(),
+            is_black_box: manifest.is_black_box(),
             base: manifest.subspace.step_auto.then(|| base.clone()),
             trailing: None,
             written: None,
@@ -100,6 +103,14 @@ impl Learner {
         simulated: Option<&SimulatedMember>,
         objective: Option<&dyn Objective>,
     ) -> Vec<f64> {
+        let along = Directions {
+            basis: &self.basis,
+            round: assignment.round,
+            slots: &assignment.slots[..],
+        };
+        if self.projecting.is_black_box {
+            return black_box::differences(&*self.objective, &self.state, along, &mut self.scratch);
+        }
         let rows = self.rows.clone();
         let (node, rows) = match simulated {
             Some(member) => (&member.id, &member.rows),
@@ -114,11 +125,6 @@ impl Learner {
         let factor =
             if assignment.rows == Gradient::Probe { self.projecting.probe_factor } else { 1 };
         let drawn = (objective.unwrap_or(&*self.objective), &rows[..rows.len().div_ceil(factor)]);
-        let along = Directions {
-            basis: &self.basis,
-            round: assignment.round,
-            slots: &assignment.slots[..],
-        };
         let written = (self.state.mark(), *node, assignment.round, assignment.rows);
         let minibatch = match self
             .projecting

@@ -105,6 +105,9 @@ pub struct Config {
     /// How this node measures projected gradients.
     #[default(Gradient::Probe)]
     pub gradient: Gradient,
+    /// Number of calls of a black box that this node makes at once.
+    #[default(1)]
+    pub workers: usize,
     /// When gradient events happen.
     #[default(GradientClock::Auto)]
     pub clock: GradientClock,

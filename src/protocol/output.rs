@@ -198,6 +198,9 @@ pub struct Stats {
     /// Slots filled.
     #[serde(skip)]
     pub slots: u64,
+    /// Those without a finite value.
+    #[serde(skip)]
+    pub failed: u64,
     /// Forward passes of minibatches, including those of audits.
     #[serde(skip)]
     pub forward: u64,

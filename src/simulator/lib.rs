@@ -5,9 +5,11 @@
 //!   [`bookkeeper`] without a model.
 //! - [`soak`] draws troubles from a seed, and checks agreement. [`evening`] draws friends who pause, err or lie, and measures learning.
 //!   [`evening::honest`] checks that joining costs an honest friend nothing.
+//! - [`black_box`] has members minimize a game, a pendulum or a slope.
 //!
 //! Of the workspace, this crate needs only the core. So the tests of the protocol's rules run without a build of the daemon.
 
+pub mod black_box;
 pub mod bookkeeper;
 #[cfg(test)]
 mod bowl;

@@ -433,7 +433,7 @@ pub fn founders(nodes: impl IntoIterator<Item = usize>) -> Founders {
 /// The time of an assignment in forward passes of a quarter of a minibatch. A backward pass takes as long as two forward
 /// passes.
 fn passes(assignment: &Assignment, manifest: &Manifest) -> u64 {
-    let [forward, backward] = assignment.passes();
+    let [forward, backward] = assignment.passes(manifest);
     match assignment.gradient {
         Gradient::Probe => forward.div_ceil(manifest.probe_factor() as u64),
         Gradient::Backprop => 4 * (forward + 2 * backward),

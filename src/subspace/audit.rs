@@ -277,6 +277,11 @@ impl Sample {
         self.count += count.min(ASSIGNMENT_WORTH);
     }
 
+    /// The number of independent measurements that its repetitions count as.
+    pub fn count(&self) -> u64 {
+        self.count.into()
+    }
+
     /// Whether the count is possible for one height. The bound keeps sums of counts within their range.
     pub(crate) fn is_plausible(&self) -> bool {
         self.count <= u32::from(u16::MAX)

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use crate::base::id::{NodeId, Round, Slot};
 use crate::model::direction::Basis;
 use crate::model::params::Update;
+use crate::run::manifest::Manifest;
 use crate::subspace::projected_gradient::Gradient;
 
 /// Projected gradients to measure with one minibatch, at one state of the model.
@@ -38,7 +39,10 @@ impl Eq for LocalPath {}
 
 impl Assignment {
     /// The numbers of forward and backward passes that it takes.
-    pub fn passes(&self) -> [u64; 2] {
+    pub fn passes(&self, manifest: &Manifest) -> [u64; 2] {
+        if manifest.is_black_box() {
+            return [2 * self.slots.len() as u64, 0];
+        }
         let steps = self.path.map_or(1, |path| path.steps.into());
         let steps = if self.gradient == Gradient::Backprop { steps } else { 1 };
         self.gradient.passes(self.slots.len()).map(|passes| passes * steps)

@@ -1,6 +1,7 @@
 //! The subspace method: members send one-byte projected gradients along directions from shared seeds (*Just One Byte*).
 
 pub mod audit;
+pub mod black_box;
 pub mod calibrate;
 pub mod job;
 pub mod lb8;

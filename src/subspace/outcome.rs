@@ -55,6 +55,8 @@ pub struct SubspaceOutcome {
     pub watch: Watch,
     /// How members agreed with each other in all rounds up to this height, if the aggregation rule compares them.
     pub reputation: Reputation,
+    /// The calls of a black box up to this height.
+    pub calls: u64,
 }
 
 impl SubspaceOutcome {

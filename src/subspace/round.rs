@@ -44,11 +44,12 @@
 use std::ops::Range;
 use std::sync::Arc;
 
+use super::black_box;
 use crate::aggregation::{Choice, Limits, Momenta, RoundRecords, RoundValues};
 use crate::base::id::{Origin, Round, RunId, Slot};
 use crate::base::sample::KeyedRng;
 use crate::model::direction::PAGE_SLOTS;
-use crate::model::params::{COEFFICIENT_LOG2, coefficient};
+use crate::model::params::{COEFFICIENT_LOG2, coefficient, coefficients};
 use crate::run::manifest::Manifest;
 
 /// No value counts for more than this many robust deviations of its round.
@@ -92,11 +93,14 @@ impl SlotOrder {
         let slots = manifest.subspace.slots_per_round;
         let mut rng = KeyedRng::new("rumormill v1 deal", run, &[&round.0.to_le_bytes()]);
         let mut order: Vec<u32> = (0..slots).collect();
-        rng.shuffle(&mut order);
+        // The first slots of a page are orthogonal even in few parameters.
+        if !manifest.is_black_box() {
+            rng.shuffle(&mut order);
+        }
         let mut members: Vec<u16> = active.iter().map(|origin| origin.0).collect();
         rng.shuffle(&mut members);
         let (common, columns) = (manifest.common_slots() as usize, members.len().max(1));
-        let (deal, places) = match manifest.interleaves_assignments() {
+        let (deal, places) = match manifest.interleaves_assignments() || manifest.is_black_box() {
             true => (
                 Deal::Table { columns, shared: columns.min(manifest.subspace.redundancy.into()) },
                 columns,
@@ -295,6 +299,8 @@ pub enum OuterStep {
     Length(f64),
     /// It is the path of this number of steps of length one: the learning rate times the number of steps.
     Path(f64),
+    /// Its coefficients have this length, however many they are ([`black_box`]).
+    Unit(f64),
 }
 
 /// The origins of a round, as an aggregation rule sees them.
@@ -387,16 +393,19 @@ pub fn mean_update(
 }
 
 fn pages(outer_step: OuterStep, averages: &[Option<f64>]) -> Vec<Arc<[i64]>> {
+    let (OuterStep::Length(step) | OuterStep::Path(step) | OuterStep::Unit(step)) = outer_step;
+    if outer_step == OuterStep::Unit(step) {
+        let units = black_box::normalized(averages);
+        return units.chunks(PAGE_SLOTS).map(|page| coefficients(page, -step)).collect();
+    }
     let covered = averages.iter().flatten().count() as f64;
     let Some(rms) = robust_rms(averages) else { return Vec::new() };
     let rows = averages.len().min(PAGE_SLOTS) as f64;
     let coefficient_of = |average: &Option<f64>| match (average, outer_step) {
-        (Some(average), OuterStep::Length(length)) => {
-            coefficient(-length * (average / rms).clamp(-CLIP, CLIP) / covered)
+        (Some(average), OuterStep::Length(_)) => {
+            coefficient(-step * (average / rms).clamp(-CLIP, CLIP) / covered)
         }
-        (Some(average), OuterStep::Path(rate)) => {
-            coefficient(-rate * average.clamp(-CLIP * rms, CLIP * rms) / rows)
-        }
+        (Some(average), _) => coefficient(-step * average.clamp(-CLIP * rms, CLIP * rms) / rows),
         (None, _) => 0,
     };
     averages.chunks(PAGE_SLOTS).map(|page| page.iter().map(coefficient_of).collect()).collect()

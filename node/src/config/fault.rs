@@ -131,6 +131,9 @@ pub(crate) fn fits(fault: Fault, manifest: &Manifest) -> Result<(), String> {
     if fault.kind == FaultKind::LabelFlip && manifest.has_scripts() {
         return Err("label-flip needs labels, which only the script has; let it flip them, or use sign-flip".into());
     }
+    if fault.kind == FaultKind::LabelFlip && manifest.is_black_box() {
+        return Err("label-flip needs labels, and a black box has none; use sign-flip".into());
+    }
     match fault.kind.needs_sparse() && manifest.sparse.is_none() {
         true => Err(format!(
             "the fault {} needs --method sparse, but this run has the method {}",

@@ -11,9 +11,11 @@ use rumormill::data::source::{Content, DIGITS, DataFormat, DataSource};
 use rumormill::model::objective::ModelSpec;
 use rumormill::model::objective::device::Device;
 use rumormill::model::objective::language::{LanguageSpec, LanguageTask};
+use rumormill::run::manifest::Manifest;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use smart_default::SmartDefault;
 
+use crate::black_box::Shared;
 use crate::program::Program;
 use crate::script::Session;
 
@@ -75,6 +77,23 @@ pub struct Inputs {
     #[arg(long, value_name = "SECONDS", requires = "program", value_parser = clap::value_parser!(u32).range(1..))]
     #[serde(skip)]
     pub program_timeout: Option<u32>,
+    /// Minimize the number that the program after -- prints for a line with a seed and the parameters. The table has a row for each
+    /// parameter: its name, its first value, and perhaps its sigma. `-` is the program that has started this one
+    #[arg(long, value_name = "TABLE", requires = "script")]
+    #[serde(skip)]
+    pub minimize: Option<String>,
+    /// Calls of that program that a node makes at once [default: one per core; in `local`, the nodes share the cores]
+    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u16).range(1..=1024))]
+    #[serde(skip)]
+    pub workers: Option<u16>,
+    /// Seconds that a call of that program may take. One that takes ten times longer than usual is dropped sooner [default: 300]
+    #[arg(long, value_name = "SECONDS", value_parser = clap::value_parser!(u32).range(1..))]
+    #[serde(skip)]
+    pub call_timeout: Option<u32>,
+    /// That program, once it runs.
+    #[arg(skip)]
+    #[serde(skip)]
+    pub function: Shared,
     /// A training script with its own loop, optimizer and data, such as `python train.py`. {member} stands for its number on this
     /// machine. `-` is the script that has started this program, as `rumormill.together` does
     // It comes from the command line alone, as `reward` does.
@@ -131,6 +150,21 @@ impl Inputs {
         self.program.clone_from(&from.program);
         self.program_timeout = from.program_timeout;
         self.session.clone_from(&from.session);
+        self.script.clone_from(&from.script);
+        self.minimize.clone_from(&from.minimize);
+        (self.workers, self.call_timeout) = (from.workers, from.call_timeout);
+        self.function.clone_from(&from.function);
+    }
+
+    /// Whether `rumormill.minimize` has started this program.
+    pub(crate) fn is_from_python(&self) -> bool {
+        self.minimize.as_deref() == Some("-")
+    }
+
+    /// The command after `--`, unless it is the black box of `--minimize` or of this run.
+    pub(crate) fn training_script(&self, run: Option<&Manifest>) -> &[String] {
+        let is_function = self.minimize.is_some() || run.is_some_and(Manifest::is_black_box);
+        if is_function { &[] } else { &self.script }
     }
 
     /// Looks for missing files in this folder. They may have moved there with their run file.

@@ -189,6 +189,13 @@ const ORTHOGONALIZES: &str = ". Where that is cheap, they orthogonalize their st
 
 /// Says which method a run has.
 pub(crate) fn statement(manifest: &Manifest) -> String {
+    if let Some(own) = &manifest.black_box {
+        let calls = Some(own.evaluations).filter(|calls| *calls > 0);
+        let calls = calls.map(|calls| format!(", with {calls} calls in all")).unwrap_or_default();
+        return format!(
+            "members call the function in mirrored pairs, and send one byte per pair{calls}"
+        );
+    }
     let Some(sparse) = &manifest.sparse else {
         return format!("method {}: members send one byte per projected gradient", manifest.method);
     };

@@ -2,6 +2,7 @@
 
 pub mod address;
 pub mod amount;
+mod black_box;
 pub mod busy;
 pub mod cost;
 pub mod data_files;

@@ -67,6 +67,9 @@ impl RunArgs {
         if let Some(session) = &self.inputs.session {
             return self.prepare_script(founders, session);
         }
+        if self.inputs.minimize.is_some() {
+            return self.prepare_black_box(founders, nodes);
+        }
         let method = self.named_method(choice)?;
         let choice = choice.within(method.unwrap_or_default())?;
         let mut schema = self.schema()?;
@@ -256,10 +259,7 @@ impl RunArgs {
             None => template.decay_from_permille,
         };
         let public = self.shards == Shards::Public;
-        let members = match &founders {
-            Founders::Members(members) => members.len(),
-            Founders::Minimum(minimum) => usize::from(*minimum),
-        };
+        let members = founders.count();
         // With fewer members, no faulty one can be told from the others.
         let is_robust = self.is_spsa() || self.is_defended || (!public && members >= 4);
         let selection =

@@ -98,6 +98,9 @@ impl Prepared {
 
     /// About how long all rounds take, if this many nodes share this machine.
     pub fn seconds(&self, nodes: usize) -> f64 {
+        if let Some(own) = self.manifest.black_box.as_ref().filter(|own| own.evaluations > 0) {
+            return self.measuring_s * own.evaluations as f64 / f64::from(2 * own.pairs);
+        }
         let gradients = self.manifest.rounds_total() * u64::from(self.manifest.local_steps());
         gradients as f64 * round_s(&self.spec, self.measuring_s, nodes)
     }
@@ -139,6 +142,8 @@ impl Prepared {
     /// Lets a new run compare its final model with a base model of this quality, and with the trials.
     pub fn set_baseline(&mut self, base: &Evaluation) {
         match self.manifest.has_own_rows() {
+            // Its few values may be noise.
+            _ if self.manifest.is_black_box() => {}
             true => self.own_baseline = Baseline::new(base, None),
             false => self.manifest.baseline = Baseline::new(base, self.trial_score),
         }

@@ -119,6 +119,8 @@ pub(super) fn read_base(RunFile { run, node, .. }: &RunFile) -> Result<State> {
 pub(crate) fn continued_data_hash(run: &Manifest) -> Result<String> {
     match serde_json::from_str::<Fingerprint>(&run.data_hash) {
         Ok(fingerprint) => Ok(serde_json::to_string(&fingerprint.without_losses())?),
+        // That of a black box is a value at its base model.
+        Err(_) if run.is_black_box() => Ok(String::new()),
         Err(_) => Ok(run.data_hash.clone()),
     }
 }

@@ -62,6 +62,12 @@ pub struct RunArgs {
     /// models two minutes, or the time of 100 gradients if that is longer]
     #[arg(long)]
     pub seconds: Option<f64>,
+    /// With --minimize: the width of probes, for parameters without their own. It should make a clear difference to the number
+    #[arg(long, requires = "minimize", allow_negative_numbers = true)]
+    pub sigma: Option<f64>,
+    /// With --minimize: calls of all members together [default: 10000, unless --seconds or --rounds is given]
+    #[arg(long, value_name = "CALLS", requires = "minimize", conflicts_with = "rounds")]
+    pub evaluations: Option<u64>,
     /// Seed of the base model, the shards and, for `local`, the nodes' keys
     #[arg(long, default_value_t = 1)]
     pub seed: u64,

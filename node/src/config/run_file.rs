@@ -51,7 +51,7 @@ const RUN_COMMENTS: &[(&str, &str)] = &[
     ("seed", "Seed of the base model and of the shards."),
     (
         "model",
-        "softmax, linear[:L2], logistic[:L2[:no-bias]], mlp:H[,H2…], cnn, language:…, program or script",
+        "softmax, linear[:L2], logistic[:L2[:no-bias]], mlp:H[,H2…], cnn, language:…, program, script or black-box",
     ),
     ("data", "Name of the dataset, for display. [node] says where each node has its copy."),
     (
@@ -154,6 +154,11 @@ const RUN_COMMENTS: &[(&str, &str)] = &[
         "sparse",
         "The sparse method: steps of a member, the fewest and the most per round, parameters per byte if fixed, the tensors' sizes, \
          the parameters that scripts have `frozen` at first, and in `fit` the fitted numbers that differ from their defaults.",
+    ),
+    (
+        "black_box",
+        "The function that is minimized: its calls by all members, a member's pairs per round, and sigma as counts of parameters with \
+         their value. `batch` is the number of seeds that measure the last model.",
     ),
     ("guard", "Whether updates that make the loss far worse are rolled back."),
     (
@@ -268,6 +273,10 @@ impl RunFile {
             DataMode::Private => self.run.shards.parse()?,
         };
         let loaded = match spec {
+            ModelSpec::BlackBox => crate::config::black_box::load(self)?,
+            _ if self.node.inputs.minimize.is_some() => bail!(
+                "this run trains {spec}, and minimizes no function; leave --minimize out, or name another run"
+            ),
             ModelSpec::Script => crate::config::script::load(self)?,
             _ if self.node.inputs.session.is_some() => bail!(
                 "this run trains {spec}, not the model of a script; take part without the script, or name another run"

@@ -42,6 +42,9 @@ impl RunArgs {
 
     /// If there is a script, refuses the flags that it decides itself.
     pub(crate) fn check_for_script(&self) -> Result<()> {
+        if self.inputs.minimize.is_some() {
+            return self.check_for_black_box();
+        }
         if self.inputs.script.is_empty() {
             return Ok(());
         }

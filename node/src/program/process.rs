@@ -1,10 +1,10 @@
-//! A program of the user that reads and writes lines: a model, or a scorer of answers.
+//! A program of the user that reads and writes lines: a model, a black box, or a scorer of answers.
 //!
 //! Its command is split into words as a shell would do it, but no shell runs it. For pipes, use `sh -c '…'`. Only a node's own
 //! command line names a command. No ticket, manifest or `run.toml` can start one.
 
 use std::io::{BufRead, BufReader, Read, Write};
-use std::process::{Child, Command, Stdio};
+use std::process::{Child, ChildStderr, Command, Stdio};
 use std::sync::mpsc::{Receiver, RecvTimeoutError, SyncSender, TryRecvError, sync_channel};
 use std::time::{Duration, Instant};
 
@@ -35,11 +35,14 @@ impl Process {
     /// Starts a program. Its lines are cut after `line_len_max` bytes.
     pub(crate) fn start(command: &str, line_len_max: u64) -> Result<Process, String> {
         let words = words(command)?;
-        let mut command = Command::new(&words[0]);
+        Process::spawn(Command::new(&words[0]).args(&words[1..]), line_len_max)
+    }
+
+    /// Starts a program whose folder and variables the caller has set.
+    pub(crate) fn spawn(command: &mut Command, line_len_max: u64) -> Result<Process, String> {
         // Python would otherwise hold its output back.
-        command.args(&words[1..]).env("PYTHONUNBUFFERED", "1");
-        command.stdin(Stdio::piped()).stdout(Stdio::piped());
-        let (mut child, family) = Family::spawn(&mut command, Role::Helper)
+        command.env("PYTHONUNBUFFERED", "1").stdin(Stdio::piped()).stdout(Stdio::piped());
+        let (mut child, family) = Family::spawn(command, Role::Helper)
             .map_err(|error| format!("cannot be started: {error}"))?;
         let input = writer(child.stdin.take().expect("stdin is piped"));
         let lines = reader(child.stdout.take().expect("stdout is piped"), line_len_max, || ());
@@ -71,9 +74,19 @@ impl Process {
         }
     }
 
+    /// The program's stderr, if that is piped.
+    pub(crate) fn take_stderr(&mut self) -> Option<ChildStderr> {
+        self.child.as_mut()?.0.stderr.take()
+    }
+
+    /// Closes the program's input, after the lines that were sent.
+    pub(crate) fn end_input(&mut self) {
+        self.input = sync_channel(0).0;
+    }
+
     /// Closes the program's input, and gives it this time to end by itself. It may save its model then.
     pub(crate) fn close(mut self, wait: Duration) {
-        self.input = sync_channel(0).0;
+        self.end_input();
         let started = Instant::now();
         while self.child.as_mut().is_some_and(|(child, _)| matches!(child.try_wait(), Ok(None)))
             && started.elapsed() < wait

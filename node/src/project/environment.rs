@@ -63,7 +63,13 @@ fn tell_device(python: &mut Command) -> Option<bool> {
 }
 
 /// Where and how this command runs the project. It may install packages, so the user must have agreed. `tail` gets the lines of uv.
-pub(crate) fn prepare(project: &Project, command: &mut [String], tail: &Tail) -> Result<Workplace> {
+/// Without `needs_torch`, it gets only the packages that the project names.
+pub(crate) fn prepare(
+    project: &Project,
+    command: &mut [String],
+    needs_torch: bool,
+    tail: &Tail,
+) -> Result<Workplace> {
     let whole = |path: &Path| std::path::absolute(path).with_context(|| path.display().to_string());
     let (folder, environment) =
         (whole(project.root())?, whole(&project.folder().join("environment"))?);
@@ -77,7 +83,7 @@ pub(crate) fn prepare(project: &Project, command: &mut [String], tail: &Tail) ->
             && !command.iter().take(3).any(|word| word.starts_with('-'))
         {
             let uv = Uv { place: &place, environment: None, packages: &packages };
-            if uv.run(&["sync", "--inexact"], &[])? {
+            if uv.run(&["sync", "--inexact"], &[])? && needs_torch {
                 tell_device(Command::new("uv").args(["run", "python"]).current_dir(&place.folder));
             }
         }
@@ -92,8 +98,11 @@ pub(crate) fn prepare(project: &Project, command: &mut [String], tail: &Tail) ->
     let is_built = backend.is_empty() || backend == built_for;
     if hash != project.hash || !is_built {
         if (packages.sources.is_empty() || !has_uv)
-            && let Some(place) = with_own_python(project, command, &packages, &place)?
+            && let Some(place) = with_own_python(project, command, &packages, needs_torch, &place)?
         {
+            return Ok(place);
+        }
+        if packages.sources.is_empty() && !needs_torch {
             return Ok(place);
         }
         let paths = packages.sources.iter().map(|path| place.folder.join(path));
@@ -107,13 +116,14 @@ pub(crate) fn prepare(project: &Project, command: &mut [String], tail: &Tail) ->
             // uv would keep any PyTorch that is there.
             let _ = std::fs::remove_dir_all(&environment);
         }
-        Uv { place: &place, environment: Some(&environment), packages: &packages }.install()?;
+        Uv { place: &place, environment: Some(&environment), packages: &packages }
+            .install(if needs_torch { &ALWAYS } else { &[] })?;
         write_atomically(
             &note,
             format!("{} {}", project.hash, if is_built { built_for } else { &backend }),
         )?;
     }
-    if tell_device(&mut Command::new(python)) == Some(true) && backend.is_empty() {
+    if needs_torch && tell_device(&mut Command::new(python)) == Some(true) && backend.is_empty() {
         // Its download may only have failed.
         let _ = std::fs::remove_file(&note);
     }
@@ -124,16 +134,22 @@ pub(crate) fn prepare(project: &Project, command: &mut [String], tail: &Tail) ->
     })
 }
 
-/// The place with the user's own Python, if that has PyTorch.
+/// The place with the user's own Python, if that has what is needed.
 fn with_own_python(
     project: &Project,
     command: &mut [String],
     packages: &Packages,
+    needs_torch: bool,
     place: &Workplace,
 ) -> Result<Option<Workplace>> {
     let path = Vec::from_iter(std::env::split_paths(&std::env::var_os("PATH").unwrap_or_default()));
     let has_all = |name: &&str| {
-        tell_device(&mut Command::new(find_program(name, &place.folder, &path))).is_some()
+        let mut python = Command::new(find_program(name, &place.folder, &path));
+        if needs_torch {
+            tell_device(&mut python).is_some()
+        } else {
+            output(python.arg("--version")).is_some()
+        }
     };
     let Some(python) = ["python", "python3"].into_iter().find(has_all) else { return Ok(None) };
     if !packages.sources.is_empty() {
@@ -213,7 +229,7 @@ impl Uv<'_> {
         Ok(Some(name.to_owned()))
     }
 
-    fn install(&self) -> Result<()> {
+    fn install(&self, always: &[&str]) -> Result<()> {
         const FAILED: &str = "uv could not install the project's packages; its lines above say why. To use a Python of your own, put its command after --";
         let (environment, packages) = (self.environment.context("no environment")?, self.packages);
         let versions = packages.lock.as_ref().map(|lock| format!(", in the versions of {lock},"));
@@ -232,7 +248,7 @@ impl Uv<'_> {
         let locked = Vec::from_iter(locked.iter().flat_map(|path| [kind, path]));
         let sources =
             packages.sources.iter().filter(|path| !is_whole || *path == "requirements.txt");
-        let mut words = [&["pip", "install"][..], &ALWAYS, &locked].concat();
+        let mut words = [&["pip", "install"][..], always, &locked].concat();
         words.extend(sources.flat_map(|path| ["--requirements", path]));
         // The index of PyTorch has a build for each device. A user may have chosen one, or may reach only a mirror of PyPI.
         let is_chosen = std::env::var_os(BACKEND).is_some();

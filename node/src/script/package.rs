@@ -28,6 +28,7 @@ const FILES: &[(&str, &str)] = &files![
     "_link.py",
     "_looks.py",
     "_member.py",
+    "_minimize.py",
     "_mirror.py",
     "_model.py",
     "_numpy.py",
@@ -46,6 +47,7 @@ const FILES: &[(&str, &str)] = &files![
     "_trial.py",
     "_watch.py",
     "_weights.py",
+    "_worker.py",
     "_writes.py"
 ];
 

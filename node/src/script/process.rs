@@ -167,6 +167,9 @@ fn start_failure(command: &Command) -> String {
             "cannot start {name:?}, which must be executable, and needs the interpreter {:?}",
             line.trim()
         ),
+        None if name == "python" => {
+            "cannot start \"python\"; activate your project's environment, or write `uv run python` or python3".into()
+        }
         None => format!(
             "cannot start {name:?}, the first word after --, which must be a program such as python"
         ),

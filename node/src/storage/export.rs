@@ -33,6 +33,8 @@ pub struct Provenance {
     pub fixed: Option<PathBuf>,
     /// What each member has given, as JSON, if that is known.
     pub members: Option<String>,
+    /// For a black box: the sigma of each parameter, which is its unit in the model.
+    pub sigmas: Option<Vec<f64>>,
 }
 
 impl Provenance {
@@ -50,7 +52,7 @@ impl Provenance {
 
     /// Whether only a program of the user knows the model's layers.
     fn is_program(&self) -> bool {
-        matches!(self.model.parse(), Ok(ModelSpec::Program { .. } | ModelSpec::Script))
+        self.model.parse().is_ok_and(|spec: ModelSpec| spec.is_users())
     }
 }
 

@@ -1,4 +1,4 @@
-//! The model of a program or a script as a safetensors file, with its own names and shapes.
+//! The model of a program, a script or a black box as a safetensors file, with its own names and shapes.
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
@@ -10,6 +10,7 @@ use std::path::Path;
 use anyhow::{Context, Result, ensure};
 use rumormill::model::params::{State, TensorSpec};
 use rumormill::model::safetensors::{Announced, Dtype, Stored, TensorsFile, header};
+use rumormill::subspace::black_box;
 
 use crate::storage::checkpoint::announced;
 use crate::storage::export::Provenance;
@@ -60,8 +61,14 @@ pub fn write(path: &Path, origin: &Provenance, state: &State) -> Result<()> {
     // Readers expect aligned numbers.
     tensors.sort_by_key(|(tensor, _)| Reverse(tensor.dtype.bitsize()));
     let (tensors, sources): (Vec<Announced>, Vec<Source>) = tensors.into_iter().unzip();
+    let point = origin.sigmas.as_ref().map(|sigmas| black_box::point(state, None, sigmas));
     write_atomically_with(path, |file| {
         file.write_all(&header(&tensors, &metadata))?;
+        if let Some(point) = &point {
+            return Ok(point
+                .iter()
+                .try_for_each(|x| file.write_all(&(*x as f32).to_le_bytes()))?);
+        }
         Ok(sources.into_iter().try_for_each(|source| match (source, &mut fixed) {
             (Source::State(tensor), _) => state.weight_bytes(tensor, |bytes| file.write_all(bytes)),
             (Source::Fixed(range), Some(fixed)) => fixed.read(range, |bytes| file.write_all(bytes)),

@@ -28,7 +28,7 @@ mod spec;
 mod table_model;
 
 pub use confusion::Confusion;
-pub use spec::{CLIP, DEPTH_MAX, HIDDEN_MAX, ModelSpec, ModelSpecError, SCRIPT};
+pub use spec::{BLACK_BOX, CLIP, DEPTH_MAX, HIDDEN_MAX, ModelSpec, ModelSpecError, SCRIPT};
 pub use table_model::{BuildError, Sparse, TableModel, clipped};
 
 /// Maximum number of parameters: 1 GiB as `f32`.
@@ -42,7 +42,8 @@ pub trait Objective: Any + Send + Sync {
     /// The initial parameters: the same for the same seed on every platform.
     fn base(&self, seed: u64) -> Vec<f32>;
 
-    /// The mean losses over rows of the training table, at a state (`None`) and at ends of probes around it.
+    /// The mean losses over rows of the training table, at a state (`None`) and at ends of probes around it. For a black box,
+    /// `batch` has a seed for each end instead.
     ///
     /// # Panics
     /// If the state has other tensors, the batch is empty or a row too large.

@@ -55,6 +55,8 @@ pub enum ModelSpec {
     },
     /// `script`: a model that each member trains in a loop of its own.
     Script,
+    /// `black-box`: the parameters of a function that gives only a number.
+    BlackBox,
 }
 
 /// A model that clips its features does so at this number of standard deviations. A hidden layer extrapolates wildly beyond the rows
@@ -64,10 +66,18 @@ pub const CLIP: f32 = 3.0;
 /// The name of [`ModelSpec::Script`].
 pub const SCRIPT: &str = "script";
 
+/// The name of [`ModelSpec::BlackBox`].
+pub const BLACK_BOX: &str = "black-box";
+
 impl ModelSpec {
+    /// Whether only code of the user can compute it.
+    pub fn is_users(&self) -> bool {
+        matches!(self, ModelSpec::Program { .. } | ModelSpec::Script | ModelSpec::BlackBox)
+    }
+
     /// Whether it is one of the small models for tables and images.
     pub fn is_built_in(&self) -> bool {
-        !matches!(self, ModelSpec::Language(_) | ModelSpec::Program { .. } | ModelSpec::Script)
+        !self.is_users() && !matches!(self, ModelSpec::Language(_))
     }
 
     /// Whether it clips its features to ±[`CLIP`].
@@ -88,7 +98,8 @@ impl ModelSpec {
             ModelSpec::Cnn
             | ModelSpec::Language(_)
             | ModelSpec::Program { .. }
-            | ModelSpec::Script => true,
+            | ModelSpec::Script
+            | ModelSpec::BlackBox => true,
         }
     }
 }
@@ -141,6 +152,7 @@ impl FromStr for ModelSpec {
                 Ok(ModelSpec::Program { has_score: rest.is_some() })
             }
             (SCRIPT, None) => Ok(ModelSpec::Script),
+            (BLACK_BOX, None) => Ok(ModelSpec::BlackBox),
             ("cnn", None) => Ok(ModelSpec::Cnn),
             ("language", Some(spec)) => Ok(ModelSpec::Language(spec.parse()?)),
             ("linear", None) => Ok(ModelSpec::Linear { l2: 0.0 }),
@@ -200,6 +212,7 @@ impl fmt::Display for ModelSpec {
                 f.write_str(if *has_score { "program:score" } else { "program" })
             }
             ModelSpec::Script => f.write_str(SCRIPT),
+            ModelSpec::BlackBox => f.write_str(BLACK_BOX),
             ModelSpec::Cnn => f.write_str("cnn"),
             ModelSpec::Language(spec) => write!(f, "language:{spec}"),
             ModelSpec::Linear { l2: 0.0 } => f.write_str("linear"),

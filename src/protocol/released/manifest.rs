@@ -179,6 +179,11 @@ impl Manifest {
             "version",
             "must be above {REFERENCES_VERSION} for earlier_trainings and sketches"
         );
+        require!(
+            version > REFERENCES_VERSION || !self.is_black_box(),
+            "version",
+            "must be above {REFERENCES_VERSION} for a black box"
+        );
         let has_guests = matches!(self.founders, Founders::Minimum(2..));
         require!(
             version > HARDENED_VERSION

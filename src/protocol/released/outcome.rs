@@ -40,6 +40,9 @@ const CREDITS: f64 = -6.0;
 /// The section with what the sparse method remembers of its members, from protocol 22 on.
 const MEMBERS: f64 = -7.0;
 
+/// The section with the calls of a black box.
+const CALLS: f64 = -8.0;
+
 /// The fields of the sparse method that protocol 20 has. All its records are references.
 struct Sparse20<T>(T);
 
@@ -183,6 +186,9 @@ impl Encode for HeightOutcome {
         if let Some(own) = sparse.filter(|own| self.habits.is_empty() && !own.members.is_empty()) {
             (MEMBERS, &own.members).encode(encoder)?;
         }
+        if first.calls > 0 {
+            (CALLS, first.calls).encode(encoder)?;
+        }
         (first.lengths.squares, &first.audits, &self.distrusted, &first.reputation).encode(encoder)
     }
 }
@@ -234,6 +240,9 @@ impl<Context> Decode<Context> for HeightOutcome {
         }
         if let Some(own) = sparse.as_mut().filter(|_| next == MEMBERS && habits.is_empty()) {
             (own.members, next) = Decode::decode(decoder)?;
+        }
+        if next == CALLS {
+            (first.calls, next) = Decode::decode(decoder)?;
         }
         first.lengths.squares = next;
         (first.audits, distrusted, first.reputation) = Decode::decode(decoder)?;

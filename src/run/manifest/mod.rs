@@ -3,10 +3,12 @@
 //! Its hash is the [`RunId`], which all signatures name. So two nodes with different manifests cannot mix their
 //! records. Numbers that influence the coefficients are integers or exact binary fractions.
 
+mod black_box;
 mod check;
 mod sparse;
 mod subspace;
 
+pub use black_box::{BLACK_BOX_PARAMETERS_MAX, BlackBox, FIRST_RATE};
 pub use check::ManifestError;
 pub(crate) use check::require;
 pub use subspace::{
@@ -80,6 +82,16 @@ pub enum Founders {
     Members(Vec<NodeId>),
     /// This number of nodes: the one that has the run's key, and the first others that it hears. It signs their list.
     Minimum(u16),
+}
+
+impl Founders {
+    /// Their number.
+    pub fn count(&self) -> usize {
+        match self {
+            Founders::Members(members) => members.len(),
+            Founders::Minimum(minimum) => usize::from(*minimum),
+        }
+    }
 }
 
 /// Which nodes may join a run after its start.
@@ -191,6 +203,9 @@ pub struct Manifest {
     /// The settings of the sparse method, if the run has it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub sparse: Option<Sparse>,
+    /// The settings of a black box, if the run minimizes one.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub black_box: Option<BlackBox>,
 }
 
 pub(crate) fn is_default<T: Default + PartialEq>(value: &T) -> bool {
@@ -267,6 +282,7 @@ impl Manifest {
             baseline: None,
             subspace: Subspace::default(),
             sparse: None,
+            black_box: None,
         }
     }
 
@@ -367,7 +383,7 @@ impl Manifest {
 
     /// Whether the run can end before its last round.
     pub fn may_stop_early(&self) -> bool {
-        self.validation_rows > 0 || self.time_limit_ms > 0
+        self.validation_rows > 0 || self.time_limit_ms > 0 || self.is_black_box()
     }
 
     /// The time after which the run ends, if it has a limit.

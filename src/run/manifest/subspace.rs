@@ -178,7 +178,13 @@ impl Manifest {
     /// members share a slot, they thus split its rows, and a round has as many directions for as much computation.
     pub fn probe_factor(&self) -> usize {
         let most = (self.subspace.slots_per_round as usize).div_ceil(PROBES).max(1);
-        if self.interleaves_assignments() { most.min(self.subspace.redundancy.into()) } else { 1 }
+        let splits_rows = self.interleaves_assignments() && !self.is_black_box();
+        if splits_rows { most.min(self.subspace.redundancy.into()) } else { 1 }
+    }
+
+    /// Number of slots that a probing member usually fills in a round.
+    pub fn probes(&self) -> usize {
+        self.black_box.as_ref().map_or(PROBES * self.probe_factor(), |own| own.pairs.into())
     }
 
     /// Why the aggregation rule cannot tell Byzantine members from honest members in a run of this many, with the remedy. `None` if it can, and

@@ -2,6 +2,8 @@
 
 `together` goes around a PyTorch training loop, which keeps its own optimizer and data.
 
+`minimize` is for a function without a gradient, such as a simulator or a game.
+
 `local`, `share`, `join` and `serve` are for audited runs on common data. They take a model, its loss, and the number
 of rows:
 
@@ -22,13 +24,15 @@ from contextlib import AbstractContextManager
 from typing import TYPE_CHECKING, Any
 
 from ._command import Error, run
+from ._minimize import Result
+from ._minimize import minimize as _minimize_function
 from ._model import Function
 from ._server import Server
 
 if TYPE_CHECKING:
     from ._trainings import Run
 
-__all__ = ["Error", "join", "local", "member", "serve", "share", "together"]
+__all__ = ["Error", "Result", "join", "local", "member", "minimize", "serve", "share", "together"]
 
 
 def together(
@@ -55,6 +59,30 @@ def member() -> "Run | None":
     """The member of a script that the command `rumormill` has started, from its first step on. Otherwise None."""
     launched = sys.modules.get(f"{__name__}._launched")
     return launched.trainings.run if launched and launched.trainings else None
+
+
+def minimize(
+    f: Callable[[Any, int], Any],
+    x0: Any,
+    *,
+    sigma: Any = None,
+    share: bool = False,
+    ticket: str | None = None,
+    on_ticket: Callable[[str], None] | None = None,
+    stay: bool = False,
+    **flags: Any,
+) -> Result:
+    """Minimizes the mean of `f(x, seed)`. `x0` is an array, a dict of arrays or a `torch.nn.Module`, and stays as it is.
+
+    `sigma` is the width of probes: a number, one per parameter, or a dict like `x0`. The run ends after `evaluations=`
+    calls, or after `seconds=`. `f` runs in a process per core, so what it changes does not come back.
+
+    With `share`, it prints a ticket for friends, or passes it to `on_ticket`. With `stay`, it serves late ones until it
+    is interrupted. With a `ticket`, it joins that run. Otherwise it takes the keywords of `local`, such as `nodes`.
+    """
+    command = "join" if ticket is not None else "share" if share else "local"
+    flags = {"no_stay": not stay, **flags} if command == "share" else flags
+    return _minimize_function(f, x0, sigma, command, ticket, on_ticket, flags)
 
 
 def local(

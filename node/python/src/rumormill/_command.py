@@ -23,7 +23,7 @@ STOPPED = 5
 # How long a node may take to end after an exception.
 END_WAIT_S = 40
 # Keywords that only the friend who starts a run needs. The others may pass them, too.
-OF_SHARE = {"members", "admission", "uses", "run", "train_on", "no_overlap", "no_orthogonalize"}
+OF_SHARE = {"members", "admission", "uses", "run", "train_on", "no_overlap", "no_orthogonalize", "evaluations"}
 # Keywords that people expect, and that only a loop of their own can have.
 OF_LOOP = {"optimizer", "scheduler", "weight_decay", "momentum", "device"}
 

@@ -166,7 +166,7 @@ pub(super) const USUAL_FLAGS: &[(&str, &str)] = &[
 ];
 
 /// The groups of `--help`, each with its flags.
-pub(super) const FLAG_GROUPS: [(&str, &str); 10] = [
+pub(super) const FLAG_GROUPS: [(&str, &str); 11] = [
     (
         "Data",
         "data test shards format sheet label-column text-column ignore-columns header missing decimal program program-timeout",
@@ -183,6 +183,7 @@ pub(super) const FLAG_GROUPS: [(&str, &str); 10] = [
     ("Output", "export json page no-page ui tensorboard"),
     ("Limits", "timeout up-limit traffic-per-month writes-per-day"),
     ("Storage and recovery", "data-dir stay retain-heights sync catch-up alone repair rejoin"),
+    ("Black boxes", "minimize sigma evaluations workers call-timeout"),
     ("Subspace method", "gradient slots-per-round redundancy rounds-per-height staleness"),
     (
         "Pretrained language models",

@@ -7,6 +7,7 @@ use rumormill::data::Dataset;
 use rumormill::model::objective::ModelSpec;
 use rumormill::model::params::State;
 
+use crate::black_box;
 use crate::cli::common::which_run::existing_directory;
 use crate::cli::model::replay::{ModelSource, model};
 use crate::config::run_file::RunFile;
@@ -55,12 +56,14 @@ pub(crate) fn export_folder(
     }
     let (run, model) = (file.run.run_id().to_string(), file.run.model.clone());
     let fixed = fixed_file(&file.node.inputs);
-    export::write_folder(
-        folder,
-        &export::Provenance { run, round, model, fixed, members },
-        dataset,
-        state,
-    )
+    let origin = export::Provenance { run, round, model, fixed, members, sigmas: sigmas(file) };
+    export::write_folder(folder, &origin, dataset, state)?;
+    let table = origin.sigmas.and_then(|sigmas| black_box::table(state, &sigmas));
+    table.map_or(Ok(()), |table| write_atomically(&folder.join(black_box::PARAMETERS_NAME), table))
+}
+
+fn sigmas(file: &RunFile) -> Option<Vec<f64>> {
+    Some(file.run.black_box.as_ref()?.sigmas())
 }
 
 /// Runs `rumormill export`.
@@ -81,10 +84,7 @@ pub(crate) fn run(args: &ExportArgs) -> Result<u8> {
         (ExportFormat::Safetensors, ModelSpec::Language(_)) => {
             export_folder(out, &file, &prepared.dataset, id.round, &state, members)?;
         }
-        (
-            ExportFormat::Onnx,
-            ModelSpec::Language(_) | ModelSpec::Program { .. } | ModelSpec::Script,
-        ) => {
+        (ExportFormat::Onnx, spec) if !spec.is_built_in() => {
             let problem = "--format onnx: a language model, or that of a program or a script, is exported as safetensors only";
             return Err(usage(problem));
         }
@@ -96,6 +96,7 @@ pub(crate) fn run(args: &ExportArgs) -> Result<u8> {
                 model,
                 fixed: fixed_file(&file.node.inputs),
                 members,
+                sigmas: sigmas(&file),
             };
             let write = match format {
                 ExportFormat::Safetensors => export::write,

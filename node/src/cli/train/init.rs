@@ -170,7 +170,7 @@ pub(crate) fn with_whole_paths(inputs: &Inputs) -> Inputs {
 /// Runs the command.
 pub(crate) fn run(args: &InitArgs) -> Result<u8> {
     args.run.check_for_script()?;
-    super::with_scripts(&args.run.inputs.script, 1, false, None, |scripts| {
+    super::with_scripts(args.run.inputs.training_script(None), 1, false, None, |scripts| {
         init(&InitArgs { run: args.run.with_session(&scripts.sessions), ..args.clone() })
     })
 }

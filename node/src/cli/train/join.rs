@@ -232,7 +232,12 @@ fn take_part(mut plan: Launch, destination: &Destination, args: &JoinArgs) -> Re
         let (command, place) = project.unzip();
         may_be_mended = place.is_some();
         let command = command.as_ref().unwrap_or(&settings.inputs.script);
-        if command.is_empty() {
+        if run.is_black_box() {
+            let inputs = &mut plan.file.node.inputs;
+            (inputs.script, inputs.function.place) = (command.clone(), place.clone());
+            stages.enter(Stage::Training);
+        }
+        if plan.file.node.inputs.minimize.is_some() || command.is_empty() || run.is_black_box() {
             return super::trainings::run(plan, &options, None, &mut Default::default());
         }
         restart::around(|| {

@@ -272,6 +272,9 @@ fn prepare(Launch { file, directory, .. }: &mut Launch) -> Result<Prepared> {
 /// How this node computes gradients. A script makes backward passes of its own.
 fn gradient(prepared: &Prepared, choice: GradientChoice) -> Result<Gradient> {
     let (run, choice) = (&prepared.manifest, choice.within(prepared.manifest.method)?);
+    if run.is_black_box() {
+        return Ok(Gradient::Probe);
+    }
     let Ok(objective) = prepared.task.objective() else { return Ok(Gradient::Backprop) };
     if run.sparse.is_some() {
         prepared.check_sparse(1)?;
@@ -324,7 +327,7 @@ fn set_up(
     tracing::info!("{}", crate::config::method::statement(&file.run));
     let limits = if args.with_parent { Limits::default() } else { Limits::new(&part, &file.run) };
     if !args.with_parent
-        && !file.run.has_scripts()
+        && !(file.run.has_scripts() || file.run.is_black_box())
         && (entries.is_empty() || limits.written_per_day.or(limits.sent_per_month).is_some())
     {
         prepared.time_gradient(gradient)?;
@@ -338,6 +341,7 @@ fn set_up(
         .then(|| Lab { fault: file.faults, ..Lab::new(&prepared, colluders(args, &identity)) });
     let config = Config {
         gradient,
+        workers: file.node.inputs.workers(1),
         run_key: run_key.as_ref().map(|key| key.keys.clone()),
         founding,
         awaited: plan.awaited,
@@ -438,12 +442,13 @@ fn finish(args: &Options, model: &str, directory: &Path, outcome: &NodeEnd) -> R
         );
     } else if outcome.ending == Ending::Certified {
         crate::console::print(&format!(
-            "certified: {} rounds, {} members, digest {}\nmodel {}, held-out {}, \
+            "certified: {} rounds, {} members, digest {}\nmodel {}, {}{}, \
              {} {} here\n",
             status.round,
             status.members,
             line.digest.as_deref().unwrap_or_default(),
             line.state_hash.as_deref().unwrap_or_default(),
+            measure.rows(),
             measure.quality(line.accuracy, line.loss),
             line.probes,
             if line.length.is_some_and(|length| length.pace.is_some()) {
@@ -452,11 +457,13 @@ fn finish(args: &Options, model: &str, directory: &Path, outcome: &NodeEnd) -> R
                 "projected gradients measured"
             }
         ))?;
-        say!(
-            "`{}` writes the model for PyTorch, and `{}` measures it",
-            command_for("export", directory),
-            command_for("eval", directory)
-        );
+        if measure != Measure::Value {
+            say!(
+                "`{}` writes the model for PyTorch, and `{}` measures it",
+                command_for("export", directory),
+                command_for("eval", directory)
+            );
+        }
     }
     if !status.differing.is_empty() {
         say!(

@@ -37,7 +37,7 @@ use crate::config::fault::{Lab, cast, sends_too_much};
 use crate::config::prepared::{Prepared, cores, round_s};
 use crate::config::run_args::RunArgs;
 use crate::config::run_file::RunFile;
-use crate::console::{model_name, span, usage};
+use crate::console::{model_name, refuse_if, span, usage};
 use crate::daemon::Daemon;
 use crate::daemon::compute::{FinalModel, OnModel};
 use crate::daemon::peers::Peering;
@@ -93,8 +93,15 @@ pub(crate) fn run(args: &LocalArgs) -> Result<u8> {
     if args.vector.trace.is_some() {
         return Err(usage("--trace is for the vector algorithms; see --algorithm"));
     }
-    if !args.run.inputs.script.is_empty() {
-        args.run.check_for_script()?;
+    args.run.check_for_script()?;
+    refuse_if(
+        args.processes && args.run.inputs.is_from_python(),
+        "processes is not for `minimize`, where calls have processes of their own anyway; leave it out",
+    )?;
+    if !args.run.inputs.training_script(None).is_empty() {
+        for (flag, is_given) in [("--baseline", args.baseline), ("--processes", args.processes)] {
+            refuse_if(is_given, format!("{flag} is not for a script; leave it out"))?;
+        }
         let work = |own: &mut super::Scripts<'_>| scripts::run(args, &topology, own);
         return super::with_scripts(
             &args.run.inputs.script,
@@ -173,14 +180,14 @@ pub(crate) fn run(args: &LocalArgs) -> Result<u8> {
     let mut summary = Summary::new(args, &topology, seconds, lines);
     summary.measure = Measure::new(&prepared.manifest.model);
     summary.slots_per_round = Some(prepared.manifest.subspace.slots_per_round)
-        .filter(|_| prepared.manifest.sparse.is_none());
+        .filter(|_| prepared.manifest.sparse.is_none() && !prepared.manifest.is_black_box());
     summary.method = Some(prepared.manifest.method);
     summary.rmse = prepared.dataset.target.map(|(scale, _)| summary.loss.mean.sqrt() / scale);
     (summary.baseline_accuracy, summary.loss.before) = (baseline, Some(before.loss));
     if args.json {
         crate::console::print(&(serde_json::to_string(&summary)? + "\n"))?;
         // The Python package reads stdout, and shows its user the rest.
-        if args.run.inputs.program.is_some() {
+        if args.run.inputs.program.is_some() || args.run.inputs.is_from_python() {
             crate::console::write_stderr(&summary.to_text());
         }
     } else {
@@ -191,7 +198,11 @@ pub(crate) fn run(args: &LocalArgs) -> Result<u8> {
         if let Some(folder) = results.as_ref().and_then(|results| results.folder.as_ref()) {
             say!("{} has the curve and the numbers of this run", folder.path.display());
         }
-        say!("next: train your own table with --data FILE, or with friends by `rumormill share`");
+        if !prepared.manifest.is_black_box() {
+            say!(
+                "next: train your own table with --data FILE, or with friends by `rumormill share`"
+            );
+        }
     }
     for warning in summary.warnings(args) {
         say!("warning: {warning}");
@@ -227,6 +238,16 @@ impl Results {
 
 fn announce(args: &LocalArgs, topology: &Topology, prepared: &Prepared, only_probes: bool) {
     let manifest = &prepared.manifest;
+    if manifest.is_black_box() {
+        let (nodes, parameters) = (topology.node_count(), prepared.task.base.layout().dim());
+        let workers = args.run.inputs.workers(nodes);
+        say!("{parameters} parameters; nodes: {nodes}, each with {workers} calls at a time");
+        say!("{}", crate::config::method::statement(manifest));
+        return manifest
+            .cannot_compare(nodes)
+            .iter()
+            .for_each(|problem| say!("warning: {problem}"));
+    }
     let length = manifest.sparse.as_ref().map_or(manifest.rounds_total(), |sparse| sparse.steps);
     let slots = manifest.subspace.slots_per_round;
     say!(

@@ -46,7 +46,11 @@ pub(crate) fn run(args: &NodeArgs) -> Result<u8> {
         return Ok(0);
     }
     let run = plan.file.run.clone();
-    super::with_scripts(&inputs.script, 1, options.json, Some(&run), |scripts| {
-        super::trainings::run(plan, options, None, scripts)
-    })
+    super::with_scripts(
+        inputs.training_script(Some(&run)),
+        1,
+        options.json,
+        Some(&run),
+        |scripts| super::trainings::run(plan, options, None, scripts),
+    )
 }

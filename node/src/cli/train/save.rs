@@ -10,6 +10,7 @@ use rumormill::model::objective::ModelSpec;
 use rumormill::run::failure::Failure;
 use rumormill::sparse::settings::ENDLESS_STEPS;
 
+use crate::black_box::PARAMETERS_NAME;
 use crate::cli::common::directory::home;
 use crate::cli::model::eval::describe;
 use crate::cli::model::export::export_folder;
@@ -148,7 +149,7 @@ impl Keeper {
             number: 0,
             has_failed: model.failure.is_some(),
             unfinished_run: goes_on.then(|| run.run_id().to_string()),
-            held_out: (self.is_local && !has_scripts)
+            held_out: (self.is_local && !has_scripts && !run.is_black_box())
                 .then(|| describe(&rows, &self.dataset, &run.model, model)),
         };
         if !self.is_kept() {
@@ -177,6 +178,16 @@ impl Keeper {
                 true => say!("training {number} has ended; its model is in {}", path.display()),
                 false => say!("the agreed model is in {}", path.display()),
             }
+            return exported;
+        }
+        if run.is_black_box() {
+            let files = [PARAMETERS_NAME, MODEL].map(|name| folder.path.join(name));
+            let path = files.iter().find(|path| path.exists()).unwrap_or(&folder.path);
+            say!(
+                "the agreed parameters are in {}; --from {} goes on from them",
+                path.display(),
+                folder.name()
+            );
             return exported;
         }
         let users =

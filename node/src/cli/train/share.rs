@@ -105,9 +105,8 @@ pub(crate) fn run(args: &ShareArgs) -> Result<u8> {
         return Ok(0);
     }
     let run = old.as_ref().filter(|plan| !revision::is_fresh(plan)).map(|plan| &plan.file.run);
-    super::with_scripts(&args.settings.inputs.script, 1, args.options.json, run, |scripts| {
-        share(args, code, scripts)
-    })
+    let script = args.settings.inputs.training_script(old.as_ref().map(|plan| &plan.file.run));
+    super::with_scripts(script, 1, args.options.json, run, |scripts| share(args, code, scripts))
 }
 
 /// The node of an existing run file, in the last run that has gone on from it.
@@ -183,7 +182,7 @@ pub(crate) fn existing(args: &ShareArgs) -> Result<RunFile> {
             args.run.display()
         );
     }
-    if !args.train_on {
+    if !args.train_on && !newest(args).is_ok_and(|plan| revision::is_fresh(&plan)) {
         say!("{} exists, so its run goes on", args.run.display());
     }
     Ok(file)

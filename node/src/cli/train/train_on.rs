@@ -77,6 +77,9 @@ pub(super) fn begin(
     if let Some(seconds) = args.settings.seconds {
         next.time_limit_ms = (1000.0 * seconds).ceil() as u64;
     }
+    if let Some((own, calls)) = next.black_box.as_mut().zip(args.settings.evaluations) {
+        (own.evaluations, next.rounds) = (calls, calls / 2);
+    }
     next.code = code;
     if next.admission == Admission::Open {
         next.admission = admission;
@@ -114,7 +117,9 @@ pub(super) fn advice(run: &Manifest, is_creator: bool) -> Option<String> {
             .contains(&"join".into())
             .then(|| "if the run's creator trains on, the same command joins again".into());
     };
-    if words.ends_with(&["-".into()]) || words.contains(&"--program=-".into()) {
+    if words.ends_with(&["-".into()])
+        || words.iter().any(|word| ["--program=-", "--minimize=-"].contains(&&**word))
+    {
         return Some("to train on from this model with the same friends, make the same call with train_on=True".into());
     }
     if !words[..own].contains(&FLAG.into()) {

@@ -17,6 +17,9 @@ pub struct Defense {
     pub updates: usize,
     /// What protects the updates, or would with four working members. Empty if nothing does.
     pub by: Vec<String>,
+    /// Whether each member's influence is bounded even so, as with a black box.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_bounded: bool,
 }
 
 impl Defense {
@@ -34,7 +37,12 @@ impl Defense {
             .chain((manifest.subspace.audit_permille > 0).then(|| "audits".into()))
             .collect();
         let updates = if by.is_empty() { 0 } else { manifest.faulty_of(working) };
-        Defense { votes: manifest.faulty_of(voters), updates, by }
+        Defense {
+            votes: manifest.faulty_of(voters),
+            updates,
+            by,
+            is_bounded: manifest.is_black_box(),
+        }
     }
 
     /// That of a node's run.
@@ -49,6 +57,9 @@ impl fmt::Display for Defense {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let (by, votes, updates) = (self.by.join(" and "), self.votes, self.updates);
         match updates {
+            _ if by.is_empty() && self.is_bounded => {
+                f.write_str("bounds each member's influence, but cannot tell a liar from noise")
+            }
             _ if by.is_empty() => {
                 f.write_str("takes the plain mean of all updates, so no member may lie")
             }

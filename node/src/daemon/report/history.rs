@@ -47,9 +47,15 @@ pub struct Point {
     /// Mean loss over the held-out rows.
     #[serde(rename = "eval/loss")]
     pub loss: f64,
-    /// Share of the held-out rows that are classified correctly.
-    #[serde(rename = "eval/accuracy")]
+    /// Share of the held-out rows that are classified correctly. A black box has NaN, which files leave out.
+    #[serde(rename = "eval/accuracy", default = "no_accuracy", skip_serializing_if = "is_nan")]
     pub accuracy: f64,
+    /// The calls of a black box by all members.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub calls: Option<u64>,
+    /// Its pairs of calls that were dropped on this machine.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub dropped_pairs: Option<u64>,
     /// Bytes of frames sent.
     pub bytes_sent: u64,
     /// Bytes of frames received.
@@ -57,6 +63,14 @@ pub struct Point {
     /// Whether the run was finished.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub finished: bool,
+}
+
+fn no_accuracy() -> f64 {
+    f64::NAN
+}
+
+fn is_nan(value: &f64) -> bool {
+    value.is_nan()
 }
 
 /// Where measurements are written.
@@ -177,7 +191,7 @@ impl Reports {
         if quality.test.accuracy.is_nan() {
             return;
         }
-        let stats = protocol.stats();
+        let (stats, is_black_box) = (protocol.stats(), protocol.manifest().is_black_box());
         // JSON has no infinity.
         let finite = |loss: f64| if loss.is_finite() { loss } else { f64::MAX };
         let point = Point {
@@ -185,7 +199,9 @@ impl Reports {
             seconds: age.as_secs_f64(),
             train_loss: finite(quality.train_loss),
             loss: finite(quality.test.loss),
-            accuracy: quality.test.accuracy,
+            accuracy: if is_black_box { no_accuracy() } else { quality.test.accuracy },
+            calls: is_black_box.then(|| protocol.state().calls()),
+            dropped_pairs: is_black_box.then_some(stats.failed),
             bytes_sent: stats.bytes_sent,
             bytes_received: stats.bytes_received,
             finished: protocol.is_finished(),

@@ -86,7 +86,16 @@ pub(crate) fn text(status: &Status, members: &[MemberLine], last: Option<&Point>
     for (name, help, value) in counters {
         registry.register(name, help, ConstCounter::new(value));
     }
-    if let Some(last) = last {
+    if let Some(&Point { loss, calls: Some(calls), dropped_pairs, .. }) = last {
+        registry.register("value", "Mean value of the last calls", ConstGauge::new(loss));
+        registry.register(
+            "calls",
+            "Calls of the function by all members",
+            ConstCounter::new(calls),
+        );
+        let help = "Pairs of calls that have given this node no number";
+        registry.register("dropped_pairs", help, ConstCounter::new(dropped_pairs.unwrap_or(0)));
+    } else if let Some(last) = last {
         registry.register("loss", "Mean loss over the held-out rows", ConstGauge::new(last.loss));
         let help = "Share of the held-out rows that are classified correctly";
         registry.register("accuracy", help, ConstGauge::new(last.accuracy));

@@ -32,7 +32,7 @@ fn measurement_at(time_s: f64, point: &Point) -> Vec<u8> {
     let values = [
         ("train/loss", point.train_loss),
         ("eval/loss", point.loss),
-        ("eval/accuracy", point.accuracy),
+        point.calls.map_or(("eval/accuracy", point.accuracy), |calls| ("calls", calls as f64)),
         ("bytes_sent", point.bytes_sent as f64),
     ];
     let value = |(tag, value): (&str, f64)| {

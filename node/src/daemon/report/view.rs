@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use rumormill::base::id::Origin;
-use rumormill::model::objective::SCRIPT;
+use rumormill::model::objective::{BLACK_BOX, SCRIPT};
 use rumormill::protocol::{Protocol, Stats};
 use rumormill::run::failure::Failure;
 use rumormill::sparse::settings::ENDLESS_STEPS;
@@ -152,7 +152,7 @@ impl Inspector<'_> {
             manifest.time_limit_ms == 0 && status.steps.is_some_and(|steps| steps.all.is_none());
         let left = self.seconds_left(round, rounds).filter(|_| !is_endless);
         // Before the first height, only the time says how long such a run is.
-        let is_known = manifest.time_limit_ms == 0 || certified > 0;
+        let is_known = (manifest.time_limit_ms == 0 && !manifest.is_black_box()) || certified > 0;
         let rounds = if is_known && !is_endless { rounds } else { 0 };
         let here = members.iter().position(|line| line.is_here);
         let places: Vec<Origin> = roster.ids().map(|(origin, _)| origin).collect();
@@ -224,8 +224,10 @@ impl RunView {
 
     /// How far the run is.
     pub(crate) fn progress(&self) -> String {
+        let calls = self.points.last().and_then(|last| last.calls);
         match (self.steps, self.rounds) {
             (Some(steps), _) => steps.to_string(),
+            (None, _) if calls.is_some() => format!("{} calls", calls.unwrap_or(0)),
             (None, 0) => format!("round {}", self.round),
             (None, rounds) => format!("round {} of {rounds}", self.round),
         }
@@ -254,6 +256,8 @@ pub(crate) enum Measure {
     Loss,
     /// The loss of a script on its last minibatch, if it is known.
     TrainingLoss,
+    /// The value of a black box, as the loss.
+    Value,
 }
 
 /// What a panel of the metrics history shows: its title, and the value of a point.
@@ -268,6 +272,7 @@ impl Measure {
             () if model == "program:score" => Measure::Score,
             () if model == "program" => Measure::Loss,
             () if model == SCRIPT => Measure::TrainingLoss,
+            () if model == BLACK_BOX => Measure::Value,
             () => Measure::Accuracy,
         }
     }
@@ -278,7 +283,13 @@ impl Measure {
             Measure::Determination => "R²",
             Measure::Reward => "reward",
             Measure::Score | Measure::Loss | Measure::TrainingLoss => "score",
+            Measure::Value => "value",
         }
+    }
+
+    /// The word for where it is measured, with a blank.
+    pub(crate) fn rows(self) -> &'static str {
+        if self == Measure::Value { "" } else { "held-out " }
     }
 
     /// What the two panels of the metrics history show.
@@ -296,6 +307,10 @@ impl Measure {
                 ("training loss", |point| point.train_loss),
                 ("MB sent", |point| point.bytes_sent as f64 / 1e6),
             ],
+            Measure::Value => [
+                ("mean value of the last calls", |point| point.loss),
+                ("calls", |point| point.calls.unwrap_or(0) as f64),
+            ],
             _ => [
                 ("loss on held-out rows", |point| point.loss),
                 (self.name(), |point| point.accuracy),
@@ -308,6 +323,7 @@ impl Measure {
         match self {
             Measure::Reward | Measure::TrainingLoss => self.text(value),
             Measure::Loss => format!("loss {loss:.4}"),
+            Measure::Value => self.text(-loss),
             _ => format!("{}, loss {loss:.4}", self.text(value)),
         }
     }
@@ -348,6 +364,10 @@ impl Measure {
             Measure::Accuracy => format!("{:.2}%", 100.0 * value),
             Measure::Determination | Measure::Reward | Measure::Score => format!("{value:.4}"),
             Measure::Loss | Measure::TrainingLoss => "-".into(),
+            Measure::Value if (1e-3..1e7).contains(&value.abs()) || value == 0.0 => {
+                format!("{:.4}", 0.0 - value)
+            }
+            Measure::Value => format!("{:.3e}", -value),
         }
     }
 
@@ -358,6 +378,7 @@ impl Measure {
             Measure::Loss => format!("loss {:.4}", -value),
             Measure::TrainingLoss if value.is_nan() => "training loss unknown".into(),
             Measure::TrainingLoss => format!("training loss {:.4}", -value),
+            Measure::Value => format!("value {}", self.short(value)),
             _ => format!("{} {value:.4}", self.name()),
         }
     }

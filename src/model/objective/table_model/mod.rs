@@ -120,7 +120,9 @@ impl TableModel {
             _ if matches!(spec, ModelSpec::Regression { .. }) != dataset.target.is_some() => {
                 return Err(BuildError::Goal(spec.to_string()));
             }
-            ModelSpec::Program { .. } | ModelSpec::Script => return Err(BuildError::Program),
+            ModelSpec::Program { .. } | ModelSpec::Script | ModelSpec::BlackBox => {
+                return Err(BuildError::Program);
+            }
             ModelSpec::Logistic { .. } if dataset.classes != 2 => {
                 return Err(BuildError::Classes(dataset.classes));
             }

@@ -16,9 +16,9 @@ use crate::protocol::rules::{LINK_BYTES_PER_S, MethodRules, REMEMBERED_MIN, Rule
 use crate::protocol::run_state::{RunState, Watched};
 use crate::run::credit::Credit;
 use crate::run::guard;
-use crate::run::manifest::{Manifest, PROBES};
+use crate::run::manifest::Manifest;
 use crate::run::stopping::{Report, Stopping};
-use crate::subspace::audit::{self, Watch};
+use crate::subspace::audit::{self, Sample, Watch};
 use crate::subspace::lb8;
 use crate::subspace::learning_rate::{self, Lengths};
 use crate::subspace::outcome::{SubspaceOutcome, SubspaceSettings};
@@ -112,16 +112,20 @@ impl MethodRules for SubspaceRules {
             }
             () => 0,
         };
-        let assignment_len =
+        let mut assignment_len =
             assignment_len.max(least).min(manifest.subspace.slots_per_round as usize);
+        if let Some(black_box) = &manifest.black_box {
+            let quotas = before.map_or(&[][..], |outcome| &outcome.quotas);
+            let pairs = black_box.counted_pairs(quotas, manifest.faulty_of(active.len()));
+            assignment_len = assignment_len.min(pairs);
+        }
         let mut quotas = vec![0; state.roster().len_at(Height(height))];
         for origin in active {
             // A round does not wait for a member that has not worked yet.
             let known = before.filter(|outcome| outcome.quotas.iter().any(|quota| *quota > 0));
             let known =
                 known.map(|outcome| outcome.quotas.get(origin.index()).copied().unwrap_or(0));
-            let most = assignment_len
-                .min(known.map_or(PROBES * manifest.probe_factor(), |quota| quota as usize));
+            let most = assignment_len.min(known.map_or(manifest.probes(), |quota| quota as usize));
             quotas[origin.index()] = most as u32;
         }
         let stopping = common.and_then(|outcome| outcome.stopping);
@@ -163,17 +167,19 @@ pub(super) fn conclude(
     let (manifest, state, settings) = (&rules.manifest, records.state, records.settings);
     let SubspaceSettings { exponent, ref pace, .. } = *settings.subspace();
     let mut counts: Vec<Vec<u32>> = vec![Vec::new(); settings.roster_len];
-    let mut magnitudes = Vec::new();
+    let (mut magnitudes, mut pairs) = (Vec::new(), 0);
     let heard = Heard::of(settings, |origin| records.has_sent(origin));
     let has_weight =
         |origin: Origin| heard.includes(origin) && has_weight(manifest, records, updates, origin);
     for within in 0..rules.manifest.rounds_per_height as usize {
         let mut assignments = records.assignments(within);
         assignments.retain(has_weight);
-        magnitudes.extend(assignments.values());
+        let is_draw = |value: &f64| manifest.is_black_box() && *value == 0.0;
+        magnitudes.extend(assignments.values().filter(|value| !is_draw(value)));
         for (origin, part) in records.parts(within) {
             let records = part.iter().filter(|&&byte| byte != lb8::ABSTAIN).count();
             counts[origin.index()].push(records as u32);
+            pairs += part.len() as u64;
         }
     }
     let scale = lb8::scale_exponent(&mut magnitudes).unwrap_or(exponent);
@@ -183,9 +189,18 @@ pub(super) fn conclude(
     let pace_next = next_pace(rules, records.ledger, &heard);
     let reports: Vec<&[u8]> = records.reports(has_weight).collect();
     let adjusts = manifest.subspace.step_auto && manifest.has_local_steps();
+    let audits = audited.map_or(Vec::new(), |audited| verdicts::samples(rules, records, audited));
+    let (mut calls, mut heights_max) = (0, state.heights_max(manifest));
+    if let Some(black_box) = &manifest.black_box {
+        // An audit repeats a pair with one model or with two.
+        let made = 2 * pairs + 3 * audits.iter().map(Sample::count).sum::<u64>();
+        calls = state.calls().saturating_add(made);
+        let left = black_box.heights_left(calls, made);
+        heights_max = heights_max.min(left.saturating_add(settings.height + 1));
+    }
     let Watched { mut stopping, guard, rollback, learning_rate_max } = state.watch_loss(
         manifest,
-        state.heights_max(manifest),
+        heights_max,
         median_report(state, manifest, &reports),
         (pace.usual, pace_next.usual),
         guard::least_step(state.learning_rate(manifest, 0), adjusts),
@@ -210,7 +225,8 @@ pub(super) fn conclude(
             None => updates.iter().fold(lengths_after(state, state.certified()), add),
         },
         pace: pace_next,
-        audits: audited.map_or(Vec::new(), |audited| verdicts::samples(rules, records, audited)),
+        audits,
+        calls,
         watch: Watch::default(),
         reputation: reputation(records, updates),
     };
@@ -242,28 +258,30 @@ fn credits(
     updates: &[(u64, Arc<RoundUpdate>)],
 ) -> Vec<Credit> {
     let (mut credits, pace) = (records.state.credits(manifest), &records.settings.subspace().pace);
-    for (origin, has_counted) in judged(records, updates) {
+    for (within, origin, has_counted) in judged(records, updates) {
         if let Some(credit) = credits.get_mut(origin.index()) {
-            // Without local steps, the pace has none.
-            credit.note(
-                pace.steps(origin.index()).max(manifest.ruleset().steps_as_taken.into()),
-                has_counted,
-            );
+            // Without local steps, the pace has none. The steps of a black box are its calls.
+            let steps = match manifest.is_black_box() {
+                true => 2 * records.part(within, origin).len().min(1 << 14) as u16,
+                false => pace.steps(origin.index()).max(manifest.ruleset().steps_as_taken.into()),
+            };
+            credit.note(steps, has_counted);
         }
     }
     credits
 }
 
-/// For each round of a height that has an update, the members that have sent values, and whether those have counted.
+/// For each round of a height that has an update, its place, the members that have sent values, and whether those have counted.
 pub(super) fn judged<'a>(
     records: Records<'a>,
     updates: &'a [(u64, Arc<RoundUpdate>)],
-) -> impl Iterator<Item = (Origin, bool)> + 'a {
+) -> impl Iterator<Item = (usize, Origin, bool)> + 'a {
     let rounds = updates.iter().map(|(_, update)| &update.weights).enumerate();
     let rounds = rounds.filter(|(_, weights)| weights.iter().any(|weight| *weight != 0.0));
     rounds.flat_map(move |(within, weights)| {
-        let all = (0..).map(Origin).zip(weights.iter().map(|weight| *weight > 0.0));
-        all.filter(move |(origin, _)| records.has_values(within, *origin))
+        let all =
+            (0..).zip(weights).map(move |(place, weight)| (within, Origin(place), *weight > 0.0));
+        all.filter(move |(_, origin, _)| records.has_values(within, *origin))
     })
 }
 

@@ -8,7 +8,7 @@ use super::SubspaceTraining;
 use super::records::Records;
 use super::verdicts::AUDIT_LAG;
 use super::verdicts::repeated;
-use super::worker::path_of;
+use super::worker::{byte_of, path_of};
 use crate::base::digest::ProposalDigest;
 use crate::base::id::{Height, Round};
 use crate::base::keys::Signature;
@@ -203,11 +203,12 @@ impl SubspaceTraining {
         let Some(work) = own.and_then(|own| own.work.as_mut()) else { return };
         let planned = work.repetitions.iter().find(|planned| planned.assignment == *assignment);
         let Some(Repetition { start, records, .. }) = planned else { return };
-        let repeated = grads.iter().map(|grad| lb8::encode(*grad, exponent));
+        let repeated = grads.iter().map(|grad| byte_of(run, *grad, exponent));
         let repeated: Vec<u8> = repeated.take(records.len()).collect();
         let before = &mut work.bytes[*start..][..repeated.len()];
         // Of the two models, the one of the records fits better.
-        if audit::fit(records, &repeated) > audit::fit(records, before) {
+        let is_exact = run.rules.manifest.is_black_box() && *records == repeated;
+        if is_exact || audit::fit(records, &repeated) > audit::fit(records, before) {
             before.copy_from_slice(&repeated);
         }
         work.measured = true;

@@ -108,7 +108,7 @@ impl SubspaceTraining {
         let updates = self.updates_of(&run.rules, height);
         let Some(counted) = &mut self.counted_rounds else { return };
         let records = Records::of(deciding, height, None).expect("it is decided");
-        for (origin, _) in agreed::judged(records, &updates).filter(|(_, counts)| *counts) {
+        for (_, origin, _) in agreed::judged(records, &updates).filter(|(.., counts)| *counts) {
             roster.id(origin).into_iter().for_each(|id| *counted.entry(*id).or_default() += 1);
         }
     }

@@ -170,6 +170,9 @@ fn heard(manifest: &Manifest, settings: &HeightSettings, window: &[&RoundRecords
 fn outer_step(rules: &Rules, round: u64, records: &Records<'_>, within: usize) -> OuterStep {
     let (manifest, settings) = (&rules.manifest, records.settings);
     let step = settings.learning_rate_in(round);
+    if manifest.is_black_box() {
+        return OuterStep::Unit(step);
+    }
     if !manifest.has_local_steps() {
         return OuterStep::Length(step);
     }
@@ -190,7 +193,10 @@ fn clipped_updates(
     mut assignments: MemberUpdates,
 ) -> MemberUpdates {
     let pace = &records.settings.subspace().pace;
-    assignments.clip_to_median();
+    // A member of a black box may well have only draws, and the others' values must not shrink to these.
+    if !rules.manifest.is_black_box() {
+        assignments.clip_to_median();
+    }
     if rules.manifest.has_local_steps() {
         let probe_weight = if rules.manifest.ruleset().subspace.bounded_records {
             probe_weight(rules, records, within)

@@ -14,6 +14,7 @@ use crate::run::ruleset::SubspaceRuleset;
 use crate::subspace::audit::{
     self, AuditScores, Auditor, PROBED, REPEATED, SEED_LEN, Sample, Score, Target, WINDOW,
 };
+use crate::subspace::lb8;
 use crate::subspace::outcome::SubspaceOutcome;
 use crate::subspace::projected_gradient::Gradient;
 
@@ -74,9 +75,14 @@ pub(super) fn samples(
             let count = positions.len().min(repeated(segment.tag.into()));
             let (own, rest) = bytes.split_at(count.min(bytes.len()));
             bytes = rest;
-            let Some(records) = audited.select(origin, within, &positions[..count]) else {
+            let Some(mut records) = audited.select(origin, within, &positions[..count]) else {
                 continue;
             };
+            if rules.manifest.is_black_box() {
+                // Two draws agree, but their correlation would be zero.
+                let draws = records.iter_mut().zip(own).filter(|(a, b)| (**a, **b) == (0, 0));
+                draws.for_each(|(record, _)| *record = lb8::ABSTAIN);
+            }
             let mut sample = Sample::new(auditor, origin);
             sample.add(&records, own);
             samples.push(sample);

@@ -1,7 +1,7 @@
 //! Measuring: which assignment comes next, and what becomes of its projected gradients.
 //!
 //! In each round, a node measures slots of its assignment in order. With a backward pass, it fills the whole assignment from one
-//! minibatch, or from a path of local steps. With probes, it fills the first [`PROBES`] slots, [`PIECE`] at a time,
+//! minibatch, or from a path of local steps. With probes, it fills the first [`PROBES`](crate::run::manifest::PROBES) slots, [`PIECE`] at a time,
 //! and then goes to the newest round. While others take local steps, it fills more. A node may run `S` rounds ahead of
 //! those it has closed.
 
@@ -15,12 +15,11 @@ use crate::protocol::agreed::HeightSettings;
 use crate::protocol::deciding::Deciding;
 use crate::protocol::run::Run;
 use crate::protocol::{Event, GradientClock, Output};
-use crate::run::manifest::PROBES;
 use crate::subspace::job::{Assignment, LocalPath, PageChange};
 use crate::subspace::learning_rate::{self, Distance, Path};
 use crate::subspace::outer_momentum::CARRIED;
 use crate::subspace::projected_gradient::Gradient;
-use crate::subspace::{lb8, pace};
+use crate::subspace::{black_box, lb8, pace};
 
 /// Number of slots that a probing node measures at one state. One loss at the state itself serves them all.
 const PIECE: usize = 8;
@@ -116,7 +115,28 @@ impl Worker {
 
 /// Number of slots that a probing node fills in a round, unless it would wait for others' local steps.
 fn usual_probes(run: &Run, settings: &HeightSettings) -> usize {
-    settings.subspace().assignment_len.min(PROBES * run.rules.manifest.probe_factor())
+    settings.subspace().assignment_len.min(probes(run))
+}
+
+/// That number, if the assignment is long enough. A black box's pairs keep all workers busy.
+fn probes(run: &Run) -> usize {
+    let manifest = &run.rules.manifest;
+    let at_once = if manifest.is_black_box() { run.config.workers.div_ceil(2) } else { 1 };
+    manifest.probes().next_multiple_of(at_once.max(1))
+}
+
+/// Number of slots that a probing node measures at one state. Each worker of a black box gets two calls.
+fn piece(run: &Run) -> usize {
+    match run.rules.manifest.is_black_box() {
+        true => run.config.workers.max(1).next_multiple_of(2),
+        false => PIECE * run.rules.manifest.probe_factor(),
+    }
+}
+
+/// The byte of a projected gradient.
+pub(super) fn byte_of(run: &Run, grad: f64, exponent: i32) -> u8 {
+    let encode = if run.rules.manifest.is_black_box() { black_box::byte } else { lb8::encode };
+    encode(grad, exponent)
 }
 
 /// How often the gradient clock fires per second, after a task that took this time. `None` if the next task begins at once.
@@ -269,7 +289,6 @@ impl SubspaceTraining {
             if waits {
                 return Err(Some(format!("round {} lacks records of others", self.rounds.closed)));
             }
-            let factor = rules.manifest.probe_factor();
             let most = match gradient {
                 Gradient::Backprop => settings.subspace().assignment_len,
                 Gradient::Probe if self.others_take_steps(run, now) => {
@@ -284,7 +303,7 @@ impl SubspaceTraining {
             }
             let piece = match gradient {
                 Gradient::Backprop => most,
-                Gradient::Probe => (PIECE * factor).min(most - self.worker.position),
+                Gradient::Probe => piece(run).min(most - self.worker.position),
             };
             let (round, from) = (self.worker.round, self.worker.position);
             let path = path_of(run, round, origin, settings, gradient);
@@ -355,7 +374,7 @@ impl SubspaceTraining {
             _ => return false,
         };
         self.task_done(run, now);
-        let [forward, backward] = assignment.passes();
+        let [forward, backward] = assignment.passes(&run.rules.manifest);
         self.stats.forward += forward;
         self.stats.backward += backward;
         if repeats {
@@ -370,6 +389,7 @@ impl SubspaceTraining {
             self.worker.ended = Some((round, now));
         }
         self.stats.slots += grads.len().min(assignment.slots.len()) as u64;
+        self.stats.failed += grads.iter().filter(|grad| !grad.is_finite()).count() as u64;
         self.add_grads(run, deciding, &assignment, grads);
         assignment.path.is_some()
     }
@@ -395,7 +415,8 @@ impl SubspaceTraining {
         if own.bytes.is_empty() {
             own.gradient = assignment.gradient;
         }
-        own.bytes.extend(grads.iter().map(|grad| lb8::encode(*grad, settings.subspace().exponent)));
+        own.bytes
+            .extend(grads.iter().map(|grad| byte_of(run, *grad, settings.subspace().exponent)));
         if own.counts.len() <= within {
             own.counts.resize(within + 1, 0);
         }
@@ -439,6 +460,10 @@ impl SubspaceTraining {
             },
         };
         let multiple = match manifest.subspace.step_auto {
+            true if manifest.is_black_box() => {
+                let rate = black_box::learning_rate(distance, lengths.squares, self.rounds.closed);
+                Some(rate / step_of(last))
+            }
             true => path.multiple(distance),
             false => Some(1.0),
         };
@@ -456,7 +481,7 @@ impl SubspaceTraining {
     pub(super) fn own_round_s(&self, run: &Run) -> Option<f64> {
         let pieces = match run.config.gradient {
             Gradient::Backprop => 1,
-            Gradient::Probe => PROBES / PIECE,
+            Gradient::Probe => probes(run).div_ceil(piece(run)),
         };
         self.worker.task_s.map(|task_s| task_s * pieces as f64)
     }
@@ -465,7 +490,7 @@ impl SubspaceTraining {
     pub(super) fn between_pieces_s(&self, run: &Run) -> f64 {
         let task_s = self.worker.task_s.filter(|_| run.config.gradient == Gradient::Probe);
         let rate = task_s.and_then(|task_s| clock_rate(run.config.clock, task_s));
-        rate.map_or(0.0, |rate| (PROBES / PIECE - 1) as f64 / rate)
+        rate.map_or(0.0, |rate| (probes(run).div_ceil(piece(run)) - 1) as f64 / rate)
     }
 
     /// Whether this node is measuring something for a height before round `end`: records, or a part of its report.

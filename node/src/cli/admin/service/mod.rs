@@ -73,8 +73,10 @@ fn job(line: &[String]) -> Result<ServiceJob> {
     // Preparing a run starts its program or its scorer, and downloads weights. Only the service's own user may do that.
     let is_root = rustix::process::geteuid().is_root();
     let may_prepare = |inputs: &Inputs| {
-        let runs_code =
-            inputs.program.is_some() || inputs.reward.is_some() || inputs.weights.is_some();
+        let runs_code = inputs.program.is_some()
+            || !inputs.script.is_empty()
+            || inputs.reward.is_some()
+            || inputs.weights.is_some();
         if is_root && runs_code {
             say!(
                 "the model is not tried as root; if the service fails, its log says why. Name programs by their whole paths"

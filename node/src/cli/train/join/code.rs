@@ -40,7 +40,7 @@ pub(super) fn enter(
     let Some(hash) = plan.file.run.code.as_ref().filter(|_| is_wanted && *own != ["-"]) else {
         return Ok(None);
     };
-    let folder = folder_in(&plan.directory);
+    let (folder, is_black_box) = (folder_in(&plan.directory), plan.file.run.is_black_box());
     let note = note_of(&folder);
     let trusted = note.as_ref().and_then(|note| std::fs::read_to_string(note).ok());
     let is_named = |hash: &String| args.trust.as_ref().is_some_and(|named| hash.starts_with(named));
@@ -77,7 +77,7 @@ pub(super) fn enter(
         });
         project.unpack()?;
         if !is_trusted {
-            show(&project, &command, changes)?;
+            show(&project, &command, changes, is_black_box)?;
             if !is_named(hash) {
                 ask(hash, stages)?;
             }
@@ -92,7 +92,7 @@ pub(super) fn enter(
         Workplace { folder, environment: None, programs: None, tail }
     } else {
         stages.enter(Stage::Installing);
-        environment::prepare(&project, &mut command, &stages.tail)?
+        environment::prepare(&project, &mut command, !is_black_box, &stages.tail)?
     };
     stages.tail.clear();
     say!("the script runs in {}, and what it saves is there", place.folder.display());
@@ -108,11 +108,16 @@ fn note_of(folder: &Path) -> Option<PathBuf> {
 }
 
 /// Shows the project, or its `changes` since the one that the user has agreed to.
-fn show(project: &Project, command: &[String], changes: Option<Changes>) -> Result<()> {
+fn show(
+    project: &Project,
+    command: &[String],
+    changes: Option<Changes>,
+    is_black_box: bool,
+) -> Result<()> {
     let (listing, hash) = (&project.listing, &project.hash[..HASH_DIGITS]);
     let line = crate::system::join(command).context("the command")?;
     let Packages { sources, lock, unread, .. } = Packages::of(listing, project.root());
-    let mut packages = String::from("torch and numpy");
+    let mut packages = String::from(if is_black_box { "your own" } else { "torch and numpy" });
     packages
         .extend((!sources.is_empty()).then(|| format!(", and those of {}", sources.join(", "))));
     packages.extend(lock.map(|lock| format!(", as in {lock}")));

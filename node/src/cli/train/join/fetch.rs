@@ -10,6 +10,7 @@ use rumormill::data::schema::Outline;
 use rumormill::data::source::{DIGITS, DataSource};
 use rumormill::data::summary::SUMMARY_LEN_MAX;
 use rumormill::data::{excerpt, listed};
+use rumormill::model::objective::ModelSpec;
 use rumormill::protocol::message::{Misfit, Part, Request, Response};
 use rumormill::run::manifest::Manifest;
 
@@ -286,7 +287,7 @@ fn check_data(run: &Manifest) -> Result<()> {
         "each member of this run has rows of its own; name your file with --data"
     );
     ensure!(
-        run.data == DIGITS || run.model.starts_with("program") || run.has_scripts(),
+        run.data == DIGITS || run.model.parse().is_ok_and(|spec: ModelSpec| spec.is_users()),
         "this run trains on '{}', which this machine does not have: ask for the file and start with --data PATH, or let your friend \
          start with `rumormill share --with-data`",
         run.data

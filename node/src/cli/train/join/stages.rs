@@ -23,7 +23,7 @@ pub(super) struct Stages {
     report: StageReport,
     /// `None` if nobody is told: the friend has no ticket or no script, or the run's nodes may not know such reports.
     destination: Option<Destination>,
-    teller: Option<(Sender<StageReport>, JoinHandle<()>)>,
+    teller: Option<(Sender<StageReport>, JoinHandle<bool>)>,
     /// Whether the user has agreed to send the last lines.
     sends_lines: bool,
     /// The last lines of the project's programs.
@@ -53,7 +53,7 @@ impl Stages {
     pub(super) fn new(plan: &Launch, destination: &Destination, args: &JoinArgs) -> Stages {
         let (run, ticket) = (&plan.file.run, destination.ticket.as_ref());
         let is_told = run.ruleset().stages
-            && run.has_scripts()
+            && (run.has_scripts() || run.code.is_some())
             && ticket.is_some_and(|own| own.secret.is_some());
         let report = StageReport {
             friend: if is_told { number_of(plan) } else { 0 },
@@ -89,10 +89,13 @@ impl Stages {
         let (reports, _) = self.teller.get_or_insert_with(|| {
             let ((sender, reports), destination) = (mpsc::channel(), destination.clone());
             let tell = move || {
+                let mut is_heard = false;
                 while let Ok(report) = reports.recv() {
                     // The creator may be away, and only the newest stage matters.
-                    let _ = send(&destination, reports.try_iter().last().unwrap_or(report));
+                    is_heard =
+                        send(&destination, reports.try_iter().last().unwrap_or(report)).is_ok();
                 }
+                is_heard
             };
             (sender, std::thread::spawn(tell))
         });
@@ -100,13 +103,11 @@ impl Stages {
         let _ = reports.send(self.report.clone());
     }
 
-    /// Waits until the last stage is told. Nothing is told afterwards.
+    /// Waits until the last stage is told. Nothing is told afterwards. Returns who has heard it.
     fn close(&mut self) -> Option<Destination> {
-        if let Some((reports, teller)) = self.teller.take() {
-            drop(reports);
-            let _ = teller.join();
-        }
-        self.destination.take()
+        let (destination, (reports, teller)) = (self.destination.take(), self.teller.take()?);
+        drop(reports);
+        destination.filter(|_| teller.join().unwrap_or(false))
     }
 
     /// Tells that the user has declined or stopped, unless its node has trained.
@@ -121,7 +122,12 @@ impl Stages {
     pub(super) fn fail(&mut self, exit_code: u8) -> Result<()> {
         self.report.exit_code = self.destination.as_ref().map(|_| exit_code);
         self.enter(self.stage());
-        let (Some(destination), lines) = (self.close(), self.tail.lines()) else { return Ok(()) };
+        let (Some(destination), lines) = (self.close(), self.tail.lines()) else {
+            if self.has_failed() {
+                say!("the run's creator is not told of this, because its node does not answer");
+            }
+            return Ok(());
+        };
         let question = format!(
             "\nThe run's creator is told the exit code. These lines may help it:\n  | {}\nSend them, too?",
             lines.join("\n  | ")

@@ -30,7 +30,7 @@ pub(crate) const NODES_MAX: usize = 256;
 #[derive(Clone, Debug, clap::Args)]
 #[command(mut_arg("data", |data| data.action(clap::ArgAction::Append)))]
 pub(crate) struct LocalArgs {
-    /// Number of nodes (default: 8, the number in the topology file, or with --shards own one per --data; 2 for a script, and for a language model without
+    /// Number of nodes (default: 8, the number in the topology file, or with --shards own one per --data; 1 for --minimize without --faulty; 2 for a script, and for a language model without
     /// --rounds, --family or --faulty)
     #[arg(long)]
     pub nodes: Option<usize>,
@@ -40,7 +40,7 @@ pub(crate) struct LocalArgs {
     /// one-byte-dadao, acid, gossip, monna. For SPSA with DADAO's clocks and MoNNA together, see --method
     #[arg(long, default_value = "rumormill", conflicts_with = "script")]
     pub algorithm: AlgorithmName,
-    /// Graph: complete, ring, line, star, grid, … (default: ring; complete for monna, scripts and own rows)
+    /// Graph: complete, ring, line, star, grid, … (default: ring; complete for monna, scripts, --minimize and own rows)
     #[arg(long, conflicts_with = "topology")]
     pub family: Option<Family>,
     /// Graph from a file: petgraph JSON, edge list, …
@@ -78,10 +78,10 @@ pub(crate) struct LocalArgs {
     #[arg(long, value_name = "SPEC", value_delimiter = ',')]
     pub faulty: Vec<Role>,
     /// Run without faults first, for comparison
-    #[arg(long, requires = "faulty", conflicts_with = "script")]
+    #[arg(long, requires = "faulty")]
     pub baseline: bool,
     /// Run every node as a child process instead of a task
-    #[arg(long, conflicts_with = "script")]
+    #[arg(long)]
     pub processes: bool,
     /// Give up after this number of seconds [default: 900, plus three times the expected time; none for scripts]
     #[arg(long)]
@@ -104,7 +104,7 @@ impl LocalArgs {
     /// Whether each member takes all steps of every round, and then waits. Scripts count their own steps, so all should take as many. On
     /// one machine, none is slower for long, and no link is.
     pub(super) fn is_lockstep(&self) -> bool {
-        !self.run.inputs.script.is_empty()
+        !self.run.inputs.training_script(None).is_empty()
             && self.faulty.iter().all(|role| role.fault.kind.is_value())
     }
 
@@ -208,7 +208,12 @@ pub(crate) fn topology(args: &LocalArgs) -> Result<Topology> {
             let nodes = args
                 .nodes
                 .or(Some(super::own_rows::inputs(args).len()).filter(|files| *files > 0))
-                .unwrap_or(if is_lean(args) || !args.run.inputs.script.is_empty() { 2 } else { 8 });
+                .or((args.run.inputs.minimize.is_some() && args.faulty.is_empty()).then_some(1))
+                .unwrap_or(if is_lean(args) || !args.run.inputs.training_script(None).is_empty() {
+                    2
+                } else {
+                    8
+                });
             refuse_if(nodes == 0, "--nodes is 0, at least one node is needed")?;
             let family = family(args);
             match generate(family, nodes, Parameters::default(), args.run.seed) {
@@ -286,6 +291,7 @@ pub(crate) fn config(args: &LocalArgs, gradients: &[Gradient], index: usize) -> 
         catch_up: CatchUp::History,
         clock_seed: blake3::derive_key("rumormill v1 local clock", &seed),
         gradient,
+        workers: args.run.inputs.workers(gradients.len()),
         clock,
         edge_rate: args.edge_rate.map_or(automatic, EdgeRate::PerSecond),
         patience: Time::from_millis(if is_lockstep { 600_000 } else { 3_000 }),
@@ -299,7 +305,9 @@ fn asked(args: &LocalArgs) -> LocalGradient {
         .gradient
         .filter(|given| !is_spsa || *given != LocalGradient::All(GradientChoice::Auto));
     given.unwrap_or(match args.algorithm {
-        _ if is_spsa => LocalGradient::All(GradientChoice::Probe),
+        _ if is_spsa || args.run.inputs.minimize.is_some() => {
+            LocalGradient::All(GradientChoice::Probe)
+        }
         AlgorithmName::Justonebyte => LocalGradient::All(GradientChoice::Probe),
         _ if is_lean(args) || args.run.inputs.program.is_some() => {
             LocalGradient::All(GradientChoice::Auto)

@@ -135,6 +135,11 @@ fn spawn(
             command.args(["--peer", &format!("{}/p2p/{peer}", addresses[neighbor])]);
             command.args(["--edge-share", &format!("{}={share}", identities[neighbor].node_id())]);
         }
+        let inputs = &args.run.inputs;
+        if inputs.minimize.is_some() {
+            command.args(inputs.call_timeout.map(|seconds| format!("--call-timeout={seconds}")));
+            command.args(["--workers", &config.workers.to_string(), "--"]).args(&inputs.script);
+        }
         children.0.push(command.spawn().context("cannot start a child process")?);
     }
     // A child stops when its input is closed.

@@ -318,9 +318,9 @@ impl Summary {
     pub(crate) fn warnings(&self, args: &LocalArgs) -> Vec<String> {
         let mut honest = self.per_node.iter().filter(|node| !node.faulty);
         let diverged = honest.any(|node| node.out_of_range || !node.loss.is_finite());
-        let diverged = diverged.then(|| {
-            "the model has diverged: a parameter or the loss left its range; choose a smaller --step"
-                .into()
+        let diverged = diverged.then(|| match self.measure {
+            Measure::Value => "the function gives no number at the end, or a parameter has gone a million times its sigma; see that it has a minimum, and take a larger sigma".into(),
+            _ => "the model has diverged: a parameter or the loss left its range; choose a smaller --step".into(),
         });
         let has_risen = |before: &f64| self.loss.mean > before + LOSS_RISE * before.abs();
         let rose = self.loss.before.filter(has_risen).map(|before| {
@@ -337,7 +337,7 @@ impl Summary {
             )
         });
         // The last line says more.
-        let rose = rose.filter(|_| self.failure.is_none());
+        let rose = rose.filter(|_| self.failure.is_none() && self.measure != Measure::Value);
         let has_rate = args.edge_rate.is_some() || !args.algorithm.is_record_set();
         let slow = self.slow_edges().filter(|_| has_rate);
         let findings =
@@ -414,7 +414,11 @@ impl Summary {
                 peer,
                 node.gradient.map_or("exact".into(), |gradient| gradient.to_string()),
                 self.measure.short(node.accuracy),
-                if self.measure == Measure::Reward { "-".into() } else { finite(node.loss) },
+                if matches!(self.measure, Measure::Reward | Measure::Value) {
+                    "-".into()
+                } else {
+                    finite(node.loss)
+                },
                 node.probes,
                 node.bytes_in,
                 node.bytes_out,
@@ -450,12 +454,15 @@ impl Summary {
         );
         if let (Some(before), Some(step)) = (self.loss.before, self.step) {
             let change = match self.measure {
-                Measure::Reward => format!("it was {} before", self.measure.short(0.0 - before)),
+                Measure::Reward | Measure::Value => {
+                    format!("it was {} before", self.measure.short(0.0 - before))
+                }
                 Measure::Loss => format!("it was {} before", finite(before)),
                 _ => format!("loss {} before, {} after", finite(before), finite(self.loss.mean)),
             };
             let quality = self.measure.text(self.accuracy.mean);
-            text += &format!("held-out {quality}; {change}; last learning rate {step:.2e}\n");
+            let rows = self.measure.rows();
+            text += &format!("{rows}{quality}; {change}; last learning rate {step:.2e}\n");
         }
         if self.rollbacks > 0 {
             text += &format!("rollbacks after the loss became far worse: {}\n", self.rollbacks);

@@ -33,6 +33,10 @@ impl Offer {
     pub(super) fn new(args: &ShareArgs, earlier: Option<&Listing>) -> Result<Offer> {
         let script = &args.settings.inputs.script;
         refuse_if(
+            args.settings.inputs.is_from_python(),
+            "with_code is not for `minimize`; send your friends the script, or use `rumormill share --minimize`",
+        )?;
+        refuse_if(
             script.is_empty() || *script == ["-"],
             "--with-code needs the training command after --, such as `-- python train.py`",
         )?;

@@ -8,7 +8,7 @@ use rumormill::aggregation::Rule;
 use rumormill::model::objective::ModelSpec;
 use rumormill::model::objective::language::{Head, LanguageSpec};
 use rumormill::model::params::State;
-use rumormill::run::manifest::{Founders, Manifest};
+use rumormill::run::manifest::Manifest;
 use rumormill::sparse::settings::ENDLESS_STEPS;
 use rumormill::subspace::learning_rate::LocalStepsChoice;
 
@@ -38,16 +38,12 @@ pub(crate) fn contradiction(
     path: &Path,
 ) -> Result<Option<String>> {
     let (args, defaults) = (with_earlier_model(args), Defaults::parse_from(["rumormill"]).settings);
-    let founders = match &file.run.founders {
-        Founders::Members(members) => members.len(),
-        Founders::Minimum(minimum) => usize::from(*minimum),
-    };
     // A member may name other own rows at each start.
     let found = in_inputs(&args, file)?
         .filter(|_| file.run.schema.is_none())
         .or(in_model(&args, &defaults, file)?)
         .or(in_manifest(&args, &defaults, &file.run))
-        .or(differs("members", members, founders));
+        .or(differs("members", members, file.run.founders.count()));
     let found = if found.is_some() { found } else { in_base(&args, file).context("--from")? };
     Ok(found
         .map(|(flag, asked, has)| format!("--{flag} is {asked}, but {} has {has}", path.display())))
@@ -100,7 +96,9 @@ fn in_model(args: &RunArgs, defaults: &RunArgs, file: &RunFile) -> Result<Option
 }
 
 fn in_base(args: &RunArgs, file: &RunFile) -> Result<Option<Difference>> {
-    let Some(path) = &args.from else { return Ok(None) };
+    let Some(path) = args.from.as_ref().filter(|_| !file.run.is_black_box()) else {
+        return Ok(None);
+    };
     if file.run.continues.is_none() {
         return Ok(differs("from", Some(path.display()), "a new model"));
     }
@@ -126,6 +124,7 @@ fn in_manifest(args: &RunArgs, defaults: &RunArgs, run: &Manifest) -> Option<Dif
             .map_or(run.validation_rows > 0, |has| has > asked + 0.001 || has < 0.1 * asked - 0.001)
     };
     let limit = run.time_limit_s().map_or("no limit".into(), |limit_s| format!("{limit_s:.0}"));
+    let sigmas = Vec::from_iter(run.black_box.iter().flat_map(|own| &own.sigma).map(|own| own.1));
     let all = [
         differs(
             if run.has_scripts() { "max-steps" } else { "rounds" },
@@ -172,6 +171,16 @@ fn in_manifest(args: &RunArgs, defaults: &RunArgs, run: &Manifest) -> Option<Dif
             "no-orthogonalize",
             (args.no_orthogonalize && run.orthogonalizes()).then_some("given"),
             "orthogonalize = true",
+        ),
+        differs(
+            "evaluations",
+            args.evaluations,
+            run.black_box.as_ref().map_or(0, |own| own.evaluations),
+        ),
+        differs(
+            "sigma",
+            args.sigma.filter(|asked| !sigmas.contains(asked)),
+            sigmas.first().unwrap_or(&0.0),
         ),
         differs("batch", args.batch, run.batch),
         differs("slots-per-round", args.slots_per_round, run.subspace.slots_per_round),

@@ -53,6 +53,7 @@ impl Invitation {
                 "their own file to it: --data FILE{}",
                 if inputs.weights.is_some() { " --weights PATH" } else { "" }
             )),
+            _ if inputs.is_from_python() => None,
             script => (!["", "-"].contains(&script.as_str()))
                 .then(|| format!("their own script to it, such as: -- {script}")),
         };
@@ -141,7 +142,7 @@ fn where_it_works(addresses: &[Multiaddr], has_relay: bool) -> String {
         () if has(Reach::Private) => {
             format!("It works on this network only. For friends elsewhere, {OTHERS}.")
         }
-        () => "It works on this machine only, because this machine has no network.".into(),
+        () => "It works on this machine only, because its node has no address in a network.".into(),
     }
 }
 

@@ -67,6 +67,7 @@ pub(crate) fn run(args: &LocalArgs, topology: &Topology) -> Result<u8> {
         let origin = export::Provenance {
             fixed: None,
             members: None,
+            sigmas: None,
             run: args.algorithm.name().into(),
             round: plan.duration as u64,
             model,

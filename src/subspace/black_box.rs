@@ -1,0 +1,170 @@
+//! The subspace method for a black box, as in Evolution Strategies (Salimans et al. 2017) and ARS (Mania et al. 2018).
+//!
+//! The model holds each parameter in units of its sigma. A slot is a mirrored pair of calls with a common seed, one sigma to either
+//! side. Records, gossip, consensus and audits are those of any other run.
+//!
+//! ```text
+//! v_k = (f(x + σ·d_k, seed_k) − f(x − σ·d_k, seed_k)) / 2
+//! x  ← x − η · σ · Σ_k u_k · d_k          u = v, clipped, and scaled to length 1
+//! ```
+//!
+//! So a round moves a parameter by about `η · σ`, whatever the scale of `f`.
+
+use super::lb8;
+use super::learning_rate::Distance;
+use super::projection::Directions;
+use crate::base::sample::KeyedRng;
+use crate::model::objective::{Objective, Scratch};
+use crate::model::params::{End, Layout, State, TensorSpec};
+use crate::run::manifest::{BlackBox, FIRST_RATE};
+
+/// Binary logarithm of the model's unit, in sigmas. The range is then about a million sigmas to either side.
+const LSB_LOG2: i32 = -10;
+
+/// A parameter may start this many sigmas from zero. That leaves half of the range.
+pub const START_MAX: f64 = (1 << 19) as f64;
+
+/// No difference counts for more than this many medians. That bounds a liar's influence, and that of a lucky episode.
+const CLIP: f64 = 2.0;
+
+/// The learning rate falls as if this number of rounds had come before the first.
+const EARLIER_ROUNDS: f64 = 4.0;
+
+/// The learning rate per sigma that the run has come, before it falls. Fitted to `experiments/results/black-boxes`.
+const GAIN: f64 = 2.0;
+
+/// The model at these parameters. `None` if one is not finite, or beyond [`START_MAX`].
+pub fn state(tensors: Vec<TensorSpec>, point: &[f64], sigmas: &[f64]) -> Option<State> {
+    let value = |(value, sigma): (&f64, &f64)| {
+        let units = value / sigma;
+        (units.abs() <= START_MAX).then(|| (units * f64::from(1 << -LSB_LOG2)).round() as i32)
+    };
+    let values = point.iter().zip(sigmas).map(value).collect::<Option<_>>()?;
+    let lsbs = vec![LSB_LOG2; tensors.len()];
+    State::from_values(Layout::new(tensors).with_lsbs(&lsbs)?, values).ok()
+}
+
+/// The parameters of a model, or those at an end of a probe.
+pub fn point(state: &State, end: Option<End<'_>>, sigmas: &[f64]) -> Vec<f64> {
+    let mut units = vec![0.0; state.layout().dim()];
+    state.write(end, &mut units);
+    units.iter().zip(sigmas).map(|(units, sigma)| f64::from(*units) * sigma).collect()
+}
+
+/// Half of the difference within each slot's pair. The objective gets a seed for each end, in place of rows. All members have the same
+/// seed for a slot, so they can repeat each other's calls.
+pub fn differences(
+    objective: &dyn Objective,
+    state: &State,
+    Directions { basis, round, slots }: Directions<'_>,
+    scratch: &mut Scratch,
+) -> Vec<f64> {
+    let directions = Vec::from_iter(slots.iter().map(|slot| basis.direction(round, *slot)));
+    let ends = directions.iter().flat_map(|direction| {
+        [true, false].map(|plus| Some(End { direction, epsilon_log2: 0, plus }))
+    });
+    let seeds = slots.iter().flat_map(|slot| {
+        let parts: [&[u8]; 2] = [&round.0.to_le_bytes(), &slot.0.to_le_bytes()];
+        // It fits a signed integer of any language.
+        [KeyedRng::new("rumormill v22 pair", &basis.draws, &parts).next_u32() >> 1; 2]
+    });
+    let values = objective.losses(state, &Vec::from_iter(ends), &Vec::from_iter(seeds), scratch);
+    values.chunks(2).map(|pair| (pair[0] - pair[1]) / 2.0).collect()
+}
+
+/// The byte of a difference. Only zero becomes zero, so a scale that is far too large shows, and falls.
+pub fn byte(difference: f64, exponent: i32) -> u8 {
+    match lb8::encode(difference, exponent) {
+        0 if difference != 0.0 => lb8::encode(f64::from(lb8::level(1)).copysign(difference), 0),
+        byte => byte,
+    }
+}
+
+/// The differences of a round, clipped, and scaled to length 1. Draws do not lower the median. Empty if all are draws.
+pub(super) fn normalized(differences: &[Option<f64>]) -> Vec<f64> {
+    let used = differences.iter().rposition(Option::is_some).map_or(0, |last| last + 1);
+    let values = differences[..used].iter().map(|value| value.unwrap_or(0.0));
+    let mut sizes = Vec::from_iter(values.clone().map(f64::abs).filter(|size| *size > 0.0));
+    sizes.sort_by(f64::total_cmp);
+    let Some(median) = sizes.get(sizes.len() / 2) else { return Vec::new() };
+    let clipped = values.map(|value| (value / median).clamp(-CLIP, CLIP));
+    let length = clipped.clone().map(|value| value * value).sum::<f64>().sqrt();
+    clipped.map(|value| value / length).collect()
+}
+
+/// The learning rate after this number of rounds, whose squared lengths add up to `squares`.
+///
+/// Updates of pure noise lead as far as the root of `squares`. What the model has come beyond that shows a slope, and lengthens the
+/// steps, as with CMA-ES's evolution path. Otherwise they fall with the root of the rounds, and so average the noise away.
+pub fn learning_rate(distance: Distance, squares: f64, rounds: u64) -> f64 {
+    let by_chance = squares * (1.0 + (2.0 / distance.parameters as f64).sqrt());
+    let beyond = (distance.rms.powi(2) - by_chance).max(0.0).sqrt();
+    (GAIN * beyond).max(FIRST_RATE * EARLIER_ROUNDS.sqrt())
+        / (rounds as f64 + EARLIER_ROUNDS).sqrt()
+}
+
+impl BlackBox {
+    /// The most pairs of a member that count in a round, after members had these quotas. Where `faulty` members may lie, none
+    /// counts for much more than the fastest honest one.
+    pub fn counted_pairs(&self, quotas: &[u32], faulty: usize) -> usize {
+        let mut quotas = quotas.to_vec();
+        quotas.sort_unstable_by(|a, b| b.cmp(a));
+        let honest = quotas.get(faulty).filter(|_| faulty > 0);
+        let most = honest.map_or(u32::MAX, |quota| quota.saturating_add(quota.div_ceil(4)));
+        most.clamp(self.pairs.into(), self.pairs_max.into()) as usize
+    }
+
+    /// The number of heights for which the evaluations still suffice, if `calls` were made, and a height takes `per_height`.
+    pub fn heights_left(&self, calls: u64, per_height: u64) -> u64 {
+        match self.evaluations {
+            0 => u64::MAX,
+            all => all.saturating_sub(self.reserved).saturating_sub(calls) / per_height.max(1),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_point_comes_back_in_its_own_units() {
+        let tensors = || vec![TensorSpec::new("x", &[2])];
+        let sigmas = [1e-6, 1e4];
+        let state = state(tensors(), &[3e-5, -2e9], &sigmas).unwrap();
+        let back = point(&state, None, &sigmas);
+        assert!((back[0] - 3e-5).abs() < 1e-12 && back[1] == -2e9, "{back:?}");
+        for wrong in [1.0, f64::NAN] {
+            assert!(super::state(tensors(), &[wrong, 0.0], &sigmas).is_none());
+        }
+    }
+
+    #[test]
+    fn a_huge_difference_counts_for_two_medians_and_draws_for_nothing() {
+        let draws = [Some(0.0); 5];
+        let found = normalized(&[&draws[..], &[Some(1.0), Some(-1.0), Some(1e30), None]].concat());
+        assert_eq!(found[4..], [0.0, 1.0, -1.0, 2.0].map(|value| value / 6f64.sqrt()));
+        assert!(normalized(&draws).is_empty());
+    }
+
+    #[test]
+    fn a_tiny_difference_keeps_its_sign() {
+        assert_eq!([1e-30, -1e-30, 0.0, f64::NAN].map(|value| byte(value, 0)), [1, 0x81, 0, 0x80]);
+    }
+
+    #[test]
+    fn steps_grow_on_a_slope_and_fall_in_noise() {
+        let distance = |rms| Distance { rms, parameters: 32, shortened: 1.0, share: 1.0 };
+        // Twelve updates of length 0.25, in a line and at right angles.
+        let [line, noise] = [3.0, 0.75f64.sqrt()].map(|rms| learning_rate(distance(rms), 0.75, 12));
+        assert!(line > 1.0 && noise == 0.125, "{line} {noise}");
+    }
+
+    #[test]
+    fn a_liar_cannot_send_many_more_pairs_than_honest_members() {
+        let settings = BlackBox::new(&[1.0], 100_000, 4);
+        assert_eq!((settings.pairs, settings.pairs_max), (8, 64));
+        assert_eq!(settings.counted_pairs(&[8, 64, 8, 8], 1), 10);
+        assert_eq!(settings.counted_pairs(&[8, 64], 0), 64);
+    }
+}
