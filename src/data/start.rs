@@ -2,9 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use super::cells::Columns;
-use super::excerpt;
-use super::file::DataFile;
+use super::{archive, encoding, excerpt};
 
 /// A row of that table.
 #[derive(Clone, Debug, PartialEq)]
@@ -24,17 +22,33 @@ const FORM: &str =
 ///
 /// # Errors
 /// What is wrong, and in which line.
-pub fn parameters(file: &DataFile) -> Result<Vec<Parameter>, String> {
-    let sheet = file.sheet(&Columns::default(), true)?;
+pub fn parameters(bytes: &[u8]) -> Result<Vec<Parameter>, String> {
+    if bytes.starts_with(archive::ZIP) {
+        return Err("is a workbook or an archive; save the table as CSV".into());
+    }
+    let (text, _) = encoding::text(bytes)?;
+    let lines = (1..).zip(text.lines()).filter(|(_, line)| {
+        !line.trim_start().starts_with('#')
+            && !line.starts_with("sep=")
+            && line.contains(char::is_alphanumeric)
+    });
+    // Rows may differ in length, so a sheet would take a short first one for a title.
     let (mut found, mut names) = (Vec::new(), BTreeSet::new());
-    for (index, row) in sheet.rows().filter(|row| !row[0].starts_with('#')).enumerate() {
-        let wrong = |problem: String| format!("line {}: {problem}", sheet.line_of(&row));
-        let cells = Vec::from_iter(row.iter());
+    for (index, (number, line)) in lines.enumerate() {
+        let wrong = |problem: String| format!("line {number}: {problem}");
+        let cells = match [';', '\t', '|', ','].into_iter().find(|sign| line.contains(*sign)) {
+            Some(sign) => {
+                Vec::from_iter(line.split(sign).map(|cell| cell.trim().trim_matches('"')))
+            }
+            None => line.split_whitespace().collect(),
+        };
         let number = |cell: &str| {
-            let value =
-                cell.replace(',', if sheet.separator() == b',' { "," } else { "." }).parse();
             let problem = || wrong(format!("{:?} is no finite number; {FORM}", excerpt(cell)));
-            value.ok().filter(|value: &f64| value.is_finite()).ok_or_else(problem)
+            cell.replace(',', ".")
+                .parse()
+                .ok()
+                .filter(|own: &f64| own.is_finite())
+                .ok_or_else(problem)
         };
         let used = cells.iter().rposition(|cell| !cell.is_empty()).map_or(0, |last| last + 1);
         let (name, value, sigma) = match cells[..used] {
@@ -66,7 +80,7 @@ mod tests {
     use super::*;
 
     fn read(text: impl AsRef<[u8]>) -> Result<Vec<(String, f64, Option<f64>)>, String> {
-        let all = parameters(&DataFile::new(text.as_ref().to_vec(), None))?;
+        let all = parameters(text.as_ref())?;
         Ok(all.into_iter().map(|own| (own.name, own.value, own.sigma)).collect())
     }
 
@@ -81,7 +95,9 @@ mod tests {
         ] {
             assert_eq!(read(text).unwrap(), expected, "{text:?}");
         }
-        assert_eq!(read("a,1,\nb,2,3\n").unwrap()[0], ("a".into(), 1.0, None));
+        for text in ["a,1,\nb,2,3\n", "a,1\nb,2,3\nc,2,3\n", "\"a\"\t\"1\""] {
+            assert_eq!(read(text).unwrap()[0], ("a".into(), 1.0, None));
+        }
     }
 
     #[test]

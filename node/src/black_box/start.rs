@@ -4,7 +4,6 @@ use std::io::{BufRead, BufReader, Read};
 
 use anyhow::{Context, Result, anyhow, ensure};
 use rumormill::data::excerpt;
-use rumormill::data::file::DataFile;
 use rumormill::data::start::parameters;
 use rumormill::model::params::{State, TensorSpec};
 use rumormill::run::manifest::BLACK_BOX_PARAMETERS_MAX;
@@ -16,7 +15,7 @@ use crate::system::{self, Stream};
 /// The file of a kept or exported model that has its parameters as a table.
 pub const PARAMETERS_NAME: &str = "parameters.csv";
 
-/// Maximum length of Python's line. The most parameters fit, each with a name and a sigma.
+/// Maximum length of a table, or of Python's line. The most parameters fit, each with a name and a sigma.
 const LINE_LEN_MAX: u64 = 256 << 20;
 
 /// The first parameters.
@@ -31,8 +30,12 @@ pub struct Start {
 
 impl Start {
     /// Reads the table of `--minimize`.
-    pub fn of_table(file: &DataFile) -> Result<Start> {
-        let rows = parameters(file).map_err(|problem| anyhow!(problem))?;
+    pub fn of_table(path: &str) -> Result<Start> {
+        let mut bytes = Vec::new();
+        let file = std::fs::File::open(path)
+            .and_then(|own| own.take(LINE_LEN_MAX).read_to_end(&mut bytes));
+        file.context("cannot read this table of parameters")?;
+        let rows = parameters(&bytes).map_err(|problem| anyhow!(problem))?;
         let (values, sigmas) = rows.iter().map(|row| (row.value, row.sigma)).unzip();
         let tensors = rows.into_iter().map(|row| (row.name, Vec::new())).collect();
         Start { tensors, values, sigmas }.checked()

@@ -6,7 +6,6 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, Result, ensure};
 use rumormill::aggregation::Rule;
 use rumormill::base::id::{Round, Slot};
-use rumormill::data::file::DataFile;
 use rumormill::data::shard::Shards;
 use rumormill::model::objective::{ModelSpec, Objective, Scratch};
 use rumormill::run::continuation::Continuation;
@@ -18,7 +17,6 @@ use rumormill::subspace::projection::Directions;
 use crate::black_box::{BlackBoxObjective, Function, Start};
 use crate::config::busy::busy;
 use crate::config::inputs::Inputs;
-use crate::config::language::look;
 use crate::config::prepared::{Loaded, Prepared, cores};
 use crate::config::program::{dataset, read_base};
 use crate::config::run_args::RunArgs;
@@ -62,10 +60,7 @@ impl Inputs {
                 Some("-") => Start::of_parent()
                     .map(|(own, parent)| (Some(own), Some(parent)))
                     .context("x0")?,
-                Some(path) => {
-                    let file = DataFile::open(path.as_ref(), &look)?;
-                    (Some(Start::of_table(&file).with_context(|| path.to_owned())?), None)
-                }
+                Some(path) => (Some(Start::of_table(path).with_context(|| path.to_owned())?), None),
             };
             let timeout_s = f64::from(self.call_timeout.unwrap_or(TIMEOUT_S));
             let timeout = Duration::from_secs_f64(timeout_s.min(limit_s.unwrap_or(timeout_s)));
@@ -259,12 +254,4 @@ fn loaded(objective: BlackBoxObjective, data_hash: String) -> Loaded {
         (Arc::new(dataset(Some("function"), Vec::new(), [1, 0])), objective.base.clone());
     let task = TrainingTask::new(Arc::new(objective), &dataset, base);
     Loaded { dataset, data_hash, spec: ModelSpec::BlackBox, task }
-}
-
-impl TrainingTask {
-    /// The node's black box, if it has one.
-    pub(crate) fn function(&self) -> Option<&Arc<Function>> {
-        let objective: &dyn std::any::Any = &**self.objective().ok()?;
-        objective.downcast_ref::<BlackBoxObjective>()?.function.as_ref()
-    }
 }

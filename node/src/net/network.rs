@@ -465,9 +465,9 @@ impl Network {
         let borrows = addresses.extract_if(.., |own| reach(own) == Reach::PublicRelays).count() > 0;
         if let Some(public) = self.public.as_mut().filter(|_| borrows) {
             let mut ways = public.places.ways_to(peer, Instant::now());
-            // libp2p gives up the second of two calls at a relay that it is still connecting to.
-            let known = Vec::from_iter(addresses.iter().filter_map(relay_of).map(|own| own.0));
-            ways.retain(|way| relay_of(way).is_some_and(|(relay, _)| !known.contains(&relay)));
+            // libp2p gives up the second of two calls at a relay that it is still connecting to. A lookup's address has worked from here.
+            let found = Vec::from_iter(ways.iter().filter_map(relay_of).map(|own| own.0));
+            addresses.retain(|own| relay_of(own).is_none_or(|(relay, _)| !found.contains(&relay)));
             addresses.append(&mut ways);
         }
         addresses.retain(|address| !self.is_own(address));

@@ -165,10 +165,6 @@ impl Search {
                     Vec::from_iter(self.servers.values().filter_map(|own| own.relay.clone()));
                 relays.sort_by_cached_key(|(relay, _)| key.distance(&KBucketKey::from(*relay)));
                 relays.dedup_by_key(|(relay, _)| *relay);
-                // After a change of this machine's address, they would only hold the next lookup up.
-                for id in self.servers.keys().filter(|_| self.lookups.is_empty()) {
-                    self.swarm.close_connection(*id);
-                }
                 return (peer, relays);
             }
         }
@@ -196,8 +192,16 @@ impl Search {
             }
             SwarmEvent::Behaviour(ClientEvent::Kad(kad::Event::OutboundQueryProgressed {
                 id,
+                stats,
                 ..
-            })) => return Some(self.lookups.extract_if(.., |own| own.query == id).next()?.peer),
+            })) => {
+                let lookup = self.lookups.extract_if(.., |own| own.query == id).next()?;
+                // This machine may have a new address. Otherwise connections stay, since kubo allows only one new one in five seconds.
+                for id in self.servers.keys().filter(|_| stats.num_successes() == 0) {
+                    self.swarm.close_connection(*id);
+                }
+                return Some(lookup.peer);
+            }
             event => tracing::trace!(?event, "public DHT"),
         }
         None
