@@ -32,7 +32,7 @@ def main() -> None:
             answer = repr(float(value.item() if hasattr(value, "item") else value))
         except Exception as error:
             place = traceback.extract_tb(error.__traceback__)[1:][-1:]
-            where = "".join(f" ({os.path.basename(own.filename)}, line {own.lineno})" for own in place)
+            where = "".join(f" (in {own.name}, line {own.lineno})" for own in place)
             hint = "" if place or "positional" not in str(error) else "; write f(x, seed)"
             answer = " ".join(f"error: {type(error).__name__}: {str(error):.200}{where}{hint}".split())
         print(answer, file=answers)
