@@ -34,7 +34,7 @@ impl Task {
     fn shape(self) -> (usize, f64, f64) {
         match self {
             Task::Game => (32, 1.0, 0.48),
-            Task::Pendulum => (81, 0.3, -250.0),
+            Task::Pendulum => (81, 0.3, -450.0),
             Task::Slope => (10, 1.0, -3000.0),
         }
     }
@@ -266,6 +266,15 @@ mod tests {
         };
         let [alone, four, with_slow] = [seconds(1, 1), seconds(4, 1), seconds(4, 20)];
         assert!(alone > 3.5 * four && alone > 2.5 * with_slow, "{alone} {four} {with_slow}");
+    }
+
+    #[test]
+    fn a_loud_liar_cannot_ruin_a_game() {
+        let trial =
+            Trial { lie: Some(FaultKind::LargestOpposing), ..Trial::new(Task::Game, 4, 8000) };
+        // It starts at 0.401. Without `clip_to_honest`, it ends at 0.
+        let Outcome { reward, excluded, .. } = trial.run(1);
+        assert!(reward > 0.35 && excluded == [0, 0], "{reward}");
     }
 
     #[test]

@@ -24,14 +24,14 @@ const LSB_LOG2: i32 = -10;
 /// A parameter may start this many sigmas from zero. That leaves half of the range.
 pub const START_MAX: f64 = (1 << 19) as f64;
 
-/// No difference counts for more than this many medians. That bounds a liar's influence, and that of a lucky episode.
+/// No difference counts for more than this many medians. So one lucky episode does not decide a round.
 const CLIP: f64 = 2.0;
 
 /// The learning rate falls as if this number of rounds had come before the first.
 const EARLIER_ROUNDS: f64 = 4.0;
 
 /// The learning rate per sigma that the run has come, before it falls. Fitted to `experiments/results/black-boxes`.
-const GAIN: f64 = 2.0;
+const GAIN: f64 = 3.0;
 
 /// The model at these parameters. `None` if one is not finite, or beyond [`START_MAX`].
 pub fn state(tensors: Vec<TensorSpec>, point: &[f64], sigmas: &[f64]) -> Option<State> {

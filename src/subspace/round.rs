@@ -221,6 +221,19 @@ impl MemberUpdates {
         }
     }
 
+    /// Clips all values to the largest one that is left without the `faulty` loudest members, unless that is zero. So a liar is no
+    /// louder than some honest member.
+    pub fn clip_to_honest(&mut self, faulty: usize) {
+        let loudest = |(_, range): &(Origin, Range<usize>)| {
+            self.values[range.clone()].iter().flatten().fold(0.0, |most, own| own.abs().max(most))
+        };
+        let mut all = Vec::from_iter(self.members.iter().map(loudest));
+        all.sort_by(|a, b| b.total_cmp(a));
+        if let Some(&most) = all.get(faulty).filter(|most| **most > 0.0) {
+            self.values.iter_mut().flatten().for_each(|value| *value = value.clamp(-most, most));
+        }
+    }
+
     /// Multiplies each member's assignment by a factor.
     pub fn scale(&mut self, factor: impl Fn(Origin) -> f64) {
         for (origin, range) in &self.members {

@@ -41,7 +41,7 @@ pub struct Target {
 }
 
 /// All decoders of bytes from peers or files, except files that only the node itself uses.
-pub const TARGETS: [Target; 18] = [
+pub const TARGETS: [Target; 19] = [
     Target { name: "frame", check: frame, samples: || trained().frames },
     Target { name: "request", check: request, samples: requests },
     Target { name: "response", check: response, samples: || trained().responses },
@@ -66,6 +66,11 @@ pub const TARGETS: [Target; 18] = [
     Target { name: "delta", check: delta_log, samples: || vec![DELTA_ACTIONS.into()] },
     Target { name: "summary", check: summary, samples: summaries },
     Target { name: "libsvm", check: |bytes| drop(libsvm::parse(bytes)), samples: libsvm_files },
+    Target {
+        name: "start",
+        check: |bytes| drop(rumormill::data::start::parameters(bytes)),
+        samples: || vec![b"name,value,sigma\npawn,1.5,0.25\nrook -5\n".into()],
+    },
     Target { name: "gguf", check: gguf, samples: gguf_files },
     Target { name: "topology", check: topology, samples: topologies },
 ];

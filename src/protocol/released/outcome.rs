@@ -319,7 +319,9 @@ mod tests {
         let guarded =
             HeightOutcome { guard: Some(Guard::default().next(3, 0.5, 1.0, 1.0)), ..new.clone() };
         let credits = vec![crate::run::credit::Credit { steps: 7, left_out: 1 }];
-        for new in [HeightOutcome { credits, ..new.clone() }, new, guarded] {
+        let method =
+            MethodOutcome::Subspace(SubspaceOutcome { calls: 9, ..new.subspace().clone() });
+        for new in [HeightOutcome { credits, method, ..new.clone() }, new, guarded] {
             assert_eq!(codec::decode::<HeightOutcome, 512>(&codec::encode(&new)), Ok(new));
         }
     }

@@ -193,9 +193,10 @@ fn clipped_updates(
     mut assignments: MemberUpdates,
 ) -> MemberUpdates {
     let pace = &records.settings.subspace().pace;
-    // A member of a black box may well have only draws, and the others' values must not shrink to these.
-    if !rules.manifest.is_black_box() {
-        assignments.clip_to_median();
+    match rules.manifest.is_black_box() {
+        // The usual member may well have only draws, and the others' values must not shrink to these.
+        true => assignments.clip_to_honest(rules.manifest.faulty_of(records.settings.active.len())),
+        false => assignments.clip_to_median(),
     }
     if rules.manifest.has_local_steps() {
         let probe_weight = if rules.manifest.ruleset().subspace.bounded_records {
