@@ -82,7 +82,7 @@ fn other_classes(founders: &[(&str, &BTreeMap<String, u64>)]) -> Option<String> 
     let known = set(most);
     let (other, theirs) = founders.iter().find(|(_, classes)| !set(classes).is_subset(&known))?;
     Some(format!(
-        "the founders' classes differ: {name} has {}, but {other} has {}; if these are other codes for the same classes, write them alike",
+        "the members' classes differ: {name} has {}, but {other} has {}; if these are other codes for the same classes, write them alike",
         shown(most.keys()),
         shown(theirs.keys())
     ))

@@ -14,7 +14,7 @@ fn friends_train_in_the_background_until_they_are_stopped() {
         &format!("start share --data clean.csv --with-data --rounds 100000 --data-dir a {FLAGS}"),
         0,
     );
-    assert!(home.run("status --check --data-dir a", 4).stdout.contains("founders"));
+    assert!(home.run("status --check --data-dir a", 4).stdout.contains("first members"));
     let ticket = shared.stdout.split_whitespace().last().unwrap();
     home.run(&format!("start join {ticket} --data-dir b {FLAGS}"), 0);
     let is_checked =

@@ -142,7 +142,7 @@ fn without_json_stdout_is_a_table_with_one_verdict_line() {
     let ended = run(&[&["local", "--nodes", "3"], &SHORT[..]].concat());
     assert_eq!(ended.code, 0, "{ended:#?}");
     let lines: Vec<&str> = ended.stdout.lines().collect();
-    for word in ["gradient", "accuracy", "loss", "records", "bytes in", "bytes out", "digest"] {
+    for word in ["gradient", "accuracy", "loss", "records", "bytes in", "bytes out", "model"] {
         assert!(lines[0].contains(word), "{word}: {}", ended.stdout);
     }
     let digest = |line: &str| line.split_whitespace().last().unwrap().to_owned();

@@ -68,7 +68,7 @@ fn with_a_friend(home: &Home, share: &str, join: &str) -> String {
     let printed = run_all(home, &[join]);
     // The maker of a run without scripts stays for late friends.
     if !share.contains(" -- ") {
-        maker.wait_for("all rounds are certified");
+        maker.wait_for("the run is finished");
         maker.signal("INT");
     }
     assert_eq!(maker.end().code, 0);
@@ -135,11 +135,25 @@ fn the_readmes_script_trains_alone_and_with_a_friend() {
 }
 
 #[test]
+fn the_readmes_game_is_tuned() {
+    if !has_python("random") {
+        return;
+    }
+    let home = Home::empty();
+    home.run("example", 0);
+    let printed = run_all(&home, &commands_under("A game or a simulator"));
+    // It begins at 8, and the best is near 20.
+    let hold = printed.rsplit_once("hold = ").expect(&printed).1.split(',').next().unwrap();
+    assert!((14.0..35.0).contains(&hold.parse::<f64>().expect(&printed)), "{printed}");
+}
+
+#[test]
 fn the_readmes_friends_keep_their_rows_in_a_folder_that_has_another_run() {
     let [share, join, predict] = &commands_under("Your own rows")[..] else { panic!("not three") };
     let home = Home::empty();
     run_all(&home, &["rumormill init".into(), "rumormill example".into()]);
-    assert!(with_a_friend(&home, share, join).contains("its rows alone has"));
+    let printed = with_a_friend(&home, share, join);
+    assert!(printed.contains("its rows alone has") && !printed.contains("warning"), "{printed}");
     assert!(run_all(&home, std::slice::from_ref(predict)).contains("yes,"));
     std::fs::write(home.path("train.py"), "mine").unwrap();
     assert!(home.run("example", 0).stderr.contains("train.py exists"));
@@ -150,7 +164,7 @@ fn the_readmes_friends_keep_their_rows_in_a_folder_that_has_another_run() {
 fn the_readme_is_short_and_has_no_command_without_a_test() {
     let readme = read("README.md");
     assert!(readme.split_whitespace().count() <= 900);
-    assert_eq!(readme.matches("```sh\n").count(), 6);
+    assert_eq!(readme.matches("```sh\n").count(), 7);
 }
 
 #[test]
@@ -195,15 +209,29 @@ fn each_short_help_fits_a_screen_and_has_an_example_with_known_flags() {
     }
 }
 
-/// The Markdown files in a folder and below.
-fn pages(folder: &Path) -> Vec<PathBuf> {
+/// The files with this ending in a folder and below.
+fn files(folder: &Path, ending: &str) -> Vec<PathBuf> {
     let entries = std::fs::read_dir(folder).unwrap().map(|entry| entry.unwrap().path());
     let found = entries.flat_map(|path| match path.file_name().unwrap().to_str().unwrap() {
         name if name.starts_with('.') || name == "target" => Vec::new(),
-        _ if path.is_dir() => pages(&path),
-        name => Vec::from_iter(name.ends_with(".md").then(|| path.clone())),
+        _ if path.is_dir() => files(&path, ending),
+        name => Vec::from_iter(name.ends_with(ending).then(|| path.clone())),
     });
     found.collect()
+}
+
+#[test]
+fn the_page_on_trouble_quotes_what_the_program_says() {
+    let source = String::from_iter(files(&root().join("node/src"), ".rs").into_iter().map(read));
+    // A long text goes on after a backslash.
+    let source = String::from_iter(source.split("\\\n").map(str::trim_start));
+    let page = read("node/docs/guides/troubleshooting.md");
+    let quotes =
+        Vec::from_iter(page.lines().filter_map(|line| line.strip_prefix("| `")?.split('`').next()));
+    assert!(quotes.len() > 10);
+    for quote in quotes {
+        assert!(source.contains(quote), "{quote}");
+    }
 }
 
 /// The anchors that GitHub gives the headings of a page.
@@ -219,7 +247,7 @@ fn anchors(page: &str) -> BTreeSet<String> {
 #[test]
 fn all_links_of_the_pages_lead_somewhere() {
     let mut broken = Vec::new();
-    for page in pages(&root()) {
+    for page in files(&root(), ".md") {
         let text = read(&page);
         let links = text.split("](").skip(1).map(|rest| rest.split(')').next().unwrap());
         for link in links.filter(|link| !link.starts_with("http")) {

@@ -41,11 +41,11 @@ fn a_service_waits_for_a_late_disk_stops_cleanly_and_is_removed() {
         Running::start(home.command("service run").arg(&job).current_dir("/").env_clear());
     running.wait_for("it starts again in 2 s");
     std::fs::rename(home.path("away"), home.path("clean.csv")).unwrap();
-    running.wait_for("all rounds are certified");
+    running.wait_for("the run is finished");
     assert!(home.run("list", 0).stdout.contains("finished"));
     running.signal("TERM");
     let ended = running.end();
-    assert!(ended.code == 0 && ended.stdout.contains("certified: 8 rounds"), "{ended:#?}");
+    assert!(ended.code == 0 && ended.stdout.contains("finished: 8 rounds"), "{ended:#?}");
 
     service(&home, "uninstall --name t", 0);
     let calls = std::fs::read_to_string(home.path("calls")).unwrap();

@@ -18,7 +18,7 @@ fn two_runs() -> Home {
 fn of_two_runs_commands_take_the_last_one_and_say_so() {
     let home = two_runs();
     let node = Running::start(&mut home.command(&format!("{NODE} --run new.toml --stay")));
-    node.wait_for("all rounds are certified");
+    node.wait_for("the run is finished");
     let is_new = |command: &str| {
         let said = home.run(command, 0).stderr;
         assert_eq!(said.matches("taking the run that ran last").count(), 1, "{said}");

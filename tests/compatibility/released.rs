@@ -31,6 +31,14 @@
 //! | `spsa` | `--data rows.csv --model softmax --method spsa --rounds 120 --members 4` |
 //! | `rows` | `--shards own --data a.csv --summary FILE --model softmax --rounds 300 --admission open` |
 //! | `liar` | `--members 4` with scripts, of which one learns another line. It is one node's folder, after the scripts' end |
+//!
+//! `fixtures/released/0.5.0` has logs of format 05. Its runs were killed early:
+//!
+//! | folder | flags of `init` |
+//! |---|---|
+//! | `sparse` | `--data rows.csv --model mlp:8 --method sparse --rounds 600 --members 4` |
+//! | `script` | `--members 2 -- python3 client.py 0` |
+//! | `black-box` | `--minimize pig.csv --evaluations 4000 --members 2 -- python3 pig.py` |
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::Permissions;
@@ -47,10 +55,10 @@ use crate::support::{Home, Running, has_python, number, run, shared, text};
 const FLAGS: &str = "--json --no-mdns --no-page --timeout 110 --listen 127.0.0.1:0";
 
 /// What each release offered: flags by command, routes, metrics, Python functions, and the keys of `local --json` and of `run.toml`.
-/// Those of 0.4.0 have only what is new.
-fn interfaces() -> [Value; 5] {
+/// From 0.4.0 on, they have only what is new.
+fn interfaces() -> [Value; 6] {
     let read = |version: &str| std::fs::read(fixture(version).join("interface.json")).unwrap();
-    ["36c5655", "0.2.0", "0.3.0", "0.4.0", "4d73954"]
+    ["36c5655", "0.2.0", "0.3.0", "0.4.0", "4d73954", "0.5.0"]
         .map(|version| serde_json::from_slice(&read(version)).unwrap())
 }
 
@@ -138,7 +146,7 @@ fn an_old_log_has_the_same_history_and_the_same_model() {
 
 /// Finishes a fixture's run. Returns the last line of a node.
 fn finish(path: &str, script: &str) -> Value {
-    let has_end = path != "0.4.0/script";
+    let has_end = !["0.4.0/script", "0.5.0/script"].contains(&path);
     let (home, mut running, mut peers) = (released(path), Vec::new(), String::new());
     for name in nodes(&home) {
         let line = format!("node {FLAGS} --run {name}/run.toml --data-dir {name}{peers}{script}");
@@ -167,6 +175,7 @@ fn an_unfinished_old_run_goes_on_to_its_end() {
         ("0.4.0/subspace", 20..=600),
         ("4d73954/spsa", 120..=120),
         ("4d73954/rows", 60..=60),
+        ("0.5.0/sparse", 10..=120),
     ] {
         let line = finish(path, "");
         assert!(rounds.contains(&line["round"].as_u64().unwrap()), "{path}: {line}");
@@ -283,10 +292,20 @@ fn a_script_of_protocol_3_finishes_its_run_and_starts_a_new_one() {
     if !has_python("socket") {
         return;
     }
-    let line = finish("0.4.0/script", " -- python3 client.py 0.001");
-    assert!(number(&line["loss"]) < 1e-3, "{line}");
+    for path in ["0.4.0/script", "0.5.0/script"] {
+        let line = finish(path, " -- python3 client.py 0.001");
+        assert!(number(&line["loss"]) < 1e-3, "{path}: {line}");
+    }
     let new = "local --nodes 2 --no-page -- python3 client.py 0";
     assert_eq!(released("0.4.0/script").run(new, 0).stdout, "y = 3.0 x + 1.0, 7.0\n");
+}
+
+#[test]
+fn an_old_black_box_finishes_its_run() {
+    if has_python("random") {
+        let line = finish("0.5.0/black-box", " -- python3 pig.py");
+        assert!(line["round"].as_u64() > Some(40), "{line}");
+    }
 }
 
 /// Newer regressions begin with other weights. A node refuses a run whose base model it cannot rebuild.

@@ -178,7 +178,7 @@ fn a_late_node_takes_the_model_that_members_have_signed_and_no_other() {
     let second = node(&folder.path().join("b"), &[&run[..], &["--peer", &peer]].concat());
     let peers = [peer, address(&second)];
     for node in [&first, &second] {
-        node.wait_for("all rounds are certified");
+        node.wait_for("the run is finished");
     }
     let model = |name: &str| folder.path().join(name).join("model-16.safetensors");
     crate::support::wait_until("both wrote the model after 16 heights", || {

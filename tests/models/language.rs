@@ -335,10 +335,10 @@ fn a_gpu_and_a_processor_end_one_run_alike() {
     let address = line.split_whitespace().find(|word| word.contains("/p2p/")).unwrap().to_owned();
     let second = node("b", "cuda", &["--peer", &address]);
     let ends = [first, second].map(|node| {
-        node.wait_for("all rounds are certified");
+        node.wait_for("the run is finished");
         let ended = node.end();
         assert_eq!(ended.code, 0, "{ended:#?}");
-        ended.stdout.lines().find(|line| line.starts_with("model ")).unwrap()[..70].to_owned()
+        ended.stdout.split_once(" model ").unwrap().1[..64].to_owned()
     });
     assert_eq!(ends[0], ends[1]);
 }

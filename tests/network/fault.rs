@@ -127,7 +127,7 @@ fn solo(folder: &Path, args: &[&str]) -> Running {
     command.args(["node", "--json", "--no-mdns", "--stay", "--listen", "/ip4/127.0.0.1/tcp/0"]);
     command.args(["--run", text(&path), "--data-dir", text(&folder.join("data"))]);
     let node = Running::start(&mut command);
-    node.wait_for("all rounds are certified");
+    node.wait_for("the run is finished");
     node
 }
 

@@ -236,8 +236,8 @@ fn two_homes(network: &Network, ends_relay: bool) {
         let again = ["share", "--run", &run_file, "--data-dir", &a];
         first = network.start("a", &[&again[..], &common].concat());
     }
-    first.wait_for("all rounds are certified");
-    second.wait_for("all rounds are certified");
+    first.wait_for("the run is finished");
+    second.wait_for("the run is finished");
     first.signal("INT");
     all_identical(vec![first, second]);
 }

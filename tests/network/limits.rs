@@ -56,13 +56,13 @@ fn a_friend_gets_data_and_a_late_model_at_100_kbit_per_second() {
         &home,
         "share --members 1 --data long.csv --with-data --model mlp:8 --rounds 400 --data-dir a",
     );
-    creator.wait_for("all rounds are certified");
+    creator.wait_for("the run is finished");
     let line = slow_line(port(&creator));
     let friend =
         start(&home, &format!("join 127.0.0.1:{line} --catch-up checkpoint --data-dir b")).end();
     assert!(
         friend.stderr.contains("have arrived")
-            && friend.stderr.contains("the history before it is left out"),
+            && friend.stderr.contains("fetched the run's newest model"),
         "{friend:#?}"
     );
     assert_eq!(

@@ -275,13 +275,13 @@ fn a_difference_is_said_and_ends_with_3() {
     let first = node(&directory, &args);
     let friend = folder.path().join("b");
     let second = node(&friend, &[&args[..], &["--peer", &address(&first)]].concat());
-    second.wait_for("all rounds are certified");
+    second.wait_for("the run is finished");
     for node in [first, second] {
         node.signal("INT");
         assert_eq!(node.end().code, 0);
     }
     let twin = node(&copy, &args);
-    twin.wait_for("all rounds are certified");
+    twin.wait_for("the run is finished");
     let second = node(&friend, &[&args[..], &["--peer", &address(&twin)]].concat());
     second.wait_for("has another history of this run after");
     let status = run(&["status", "--data-dir", text(&friend), "--json"]).json();
@@ -315,8 +315,8 @@ fn a_friend_joins_with_one_line_and_gets_the_data() {
     second.signal("KILL");
     second.end();
     let second = start("join", &friend, &[&[&*ticket, "--stay"], &PACED[..]].concat());
-    second.wait_for("all rounds are certified");
-    first.wait_for("all rounds are certified");
+    second.wait_for("the run is finished");
+    first.wait_for("the run is finished");
     let hashes = [first, second].map(|node| {
         node.signal("INT");
         node.end().last_json()["state_hash"].clone()

@@ -165,7 +165,7 @@ fn both_founders_hear_of_other_units_before_they_train() {
         &format!("join {} --data theirs.csv --data-dir b", ticket_in(&creator.first_line())),
     );
     assert!(creator.wait_for("the numbers in x are about").contains("the friend with 600 rows"));
-    friend.wait_for("the founders' files differ in x");
+    friend.wait_for("the members' files differ in x");
 }
 
 #[test]

@@ -200,7 +200,7 @@ fn a_member_with_another_history_is_told_why_and_rejoins() {
     let args: Vec<&str> = args.iter().map(String::as_str).collect();
     let creator = node(&folder.path().join("a"), &[&args[..], &["--alone", "--stay"]].concat());
     let peer = address(&creator);
-    let finished = creator.wait_for("all rounds are certified");
+    let finished = creator.wait_for("the last height is certified");
     let friend = |more: &[&str]| {
         node(&folder.path().join("c"), &[&args[..], &["--peer", &peer], more].concat())
     };

@@ -113,7 +113,7 @@ fn a_killed_node_and_a_late_one_end_identical_and_old_records_are_deleted() {
     killed.wait_for("resumed from the log");
     first.wait_for(&certified(52));
     let late = node(&directory("late"), &flags);
-    late.wait_for("the history before it is left out");
+    late.wait_for("fetched the run's newest model");
     let lines = all_identical(vec![first, second, third, killed, late]);
     for name in ["a", "killed", "late"] {
         let verified = run(&["verify", "--json", text(&directory(name))]).json();

@@ -185,7 +185,7 @@ fn nodes_killed_at_random_lose_nothing_and_end_identical() {
         });
         let node = rng.index(NODES as u32) as usize;
         // Eight members tolerate two that are away. A node may also be killed while it starts.
-        let finished = nodes.iter().flatten().any(|node| node.said("all rounds are certified"));
+        let finished = nodes.iter().flatten().any(|node| node.said("the run is finished"));
         if kills < wanted && restarts.len() < 2 && !finished {
             if let Some(killed) = nodes[node].take() {
                 killed.signal("KILL");

@@ -163,7 +163,7 @@ def test_a_friend_with_a_wrong_learning_rate_is_left_out_and_both_are_told():
     assert "this is you" in friend and "Likely causes: another learning rate" in friend
     assert all("is left out in" in "".join(lines.splitlines()[-6:]) for lines in (told + out, friend))
     # The page has the latest reason. At this learning rate, the friend's model can have died by then.
-    shown = json.loads(Path("view.json").read_text())["members"][1]["why"].removeprefix("and left out: ")
+    shown = json.loads(Path("view.json").read_text())["members"][1]["why"].removeprefix("because ")
     assert shown.startswith((reason, "its steps change nothing"))
     assert float(out.split()[0]) > 0.85
 

@@ -469,7 +469,7 @@ def test_a_released_run_on_a_delta_table_keeps_its_deleted_rows():
     node = "node --no-page --no-mdns --listen 127.0.0.1:0 --data-dir"
     settings = Path("run.toml").read_text().replace("version = 21", "version = 20")
     Path("run.toml").write_text(settings.replace("early_s = 120", ""))
-    assert "certified" in run(f"{node} a").stdout
+    assert "finished" in run(f"{node} a").stdout
     run("continue --data-dir a --rounds 8")
     assert "as the release that made it did" in run(f"{node} b --run continued.toml").stderr
     frame()[1:].to_parquet("t/old.parquet")

@@ -14,13 +14,13 @@ from queue import Queue
 
 import numpy as np
 import pytest
+import rumormill
 from friends import until
 from safetensors.numpy import load_file
 
-import rumormill
-
 GUIDE = (Path(__file__).parents[2] / "docs/guides/black-boxes.md").read_text()
-CARTPOLE, _, PIG = re.findall(r"```python\n(.*?)```", GUIDE, re.DOTALL)
+CARTPOLE, _ = re.findall(r"```python\n(.*?)```", GUIDE, re.DOTALL)
+PIG = (Path(__file__).parents[1] / "examples/pig.py").read_text()
 [PIG_TABLE] = re.findall(r"```csv\n(.*?)```", GUIDE, re.DOTALL)
 LOCAL, SHARE, _ = re.findall(r"^rumormill ([^#\n]*)", GUIDE, re.MULTILINE)
 NODE = {"no_page": True, "no_mdns": True, "listen": "127.0.0.1:0"}

@@ -16,7 +16,7 @@ use clap::{Arg, CommandFactory, FromArgMatches, Parser, Subcommand};
 
 use crate::cli::common::log::LogFormat;
 
-/// Train one model on many machines that do not trust each other
+/// Train one model on many machines, without trusting each other's numbers
 #[derive(Parser)]
 #[command(name = "rumormill", version)]
 struct Cli {
@@ -36,7 +36,7 @@ enum Command {
     Look(Box<model::look::LookArgs>),
     Share(Box<train::share::ShareArgs>),
     Join(Box<train::join::JoinArgs>),
-    /// Write a script and tables with which you can try the other commands. No file is overwritten
+    /// Write a script, a game and tables with which you can try the other commands. No file is overwritten
     Example,
     Init(Box<train::init::InitArgs>),
     Node(Box<train::node::NodeArgs>),

@@ -199,6 +199,10 @@ pub(crate) fn statement(manifest: &Manifest) -> String {
     let Some(sparse) = &manifest.sparse else {
         return format!("method {}: members send one byte per projected gradient", manifest.method);
     };
+    let more = if sparse.orthogonalize { ORTHOGONALIZES } else { "" };
+    if manifest.has_scripts() {
+        return format!("members train with their own scripts{more}");
+    }
     let group =
         sparse.group.map_or("group of parameters".into(), |group| format!("{group} parameters"));
     let follows = match (sparse.local_steps < sparse.local_steps_max, sparse.group) {
@@ -207,9 +211,7 @@ pub(crate) fn statement(manifest: &Manifest) -> String {
         (false, None) => "; groups follow from the links",
         (false, Some(_)) => "",
     };
-    let more = if sparse.orthogonalize { ORTHOGONALIZES } else { "" };
     format!(
-        "method sparse: members train {}, and send one byte per {group}{follows}{more}",
-        if manifest.has_scripts() { "with their own scripts" } else { "all parameters with AdamW" }
+        "method sparse: members train all parameters with AdamW, and send one byte per {group}{follows}{more}"
     )
 }

@@ -68,14 +68,13 @@ impl FoundersRows {
     /// Settles the schema, and warns of what differs between the founders.
     fn settle(self) -> Result<Schema> {
         let summaries = Vec::from_iter(self.founders.iter().map(|founder| founder.summary.clone()));
-        let schema =
-            Schema::settle(self.outline, &summaries).context("the rows of all founders")?;
+        let schema = Schema::settle(self.outline, &summaries).context("the rows of all members")?;
         let mut shown = differences(&schema.outline, &self.founders);
         let more =
             listed(shown.split_off(SHOWN.min(shown.len())).into_iter().map(|found| found.column));
         shown.iter().for_each(|found| say!("warning: {}", found.text));
         if !more.is_empty() {
-            say!("warning: the founders' files also differ in {more}");
+            say!("warning: the members' files also differ in {more}");
         }
         Ok(Schema { doubtful: shown.into_iter().map(|found| found.column).collect(), ..schema })
     }
@@ -110,7 +109,7 @@ impl RunArgs {
             && are_uneven(&rows.founders)
         {
             say!(
-                "warning: the founders differ much in size or classes. To withstand a liar, no member counts much more than the median one, \
+                "warning: the members differ much in size or classes. To withstand a liar, no member counts much more than the median one, \
                  so the model can end several points below one of all rows together. If all trust each other, make the run with \
                  --method sparse --selection mean"
             );

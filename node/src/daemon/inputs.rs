@@ -252,10 +252,7 @@ impl Daemon {
             error!("cannot continue from the model that the voters have signed: {offence}");
             return self.feed(Input::SyncFailed { from });
         }
-        info!(
-            "the model after {} heights is the one that the voters name; the history before it is left out",
-            certified.0
-        );
+        info!("fetched the run's newest model, and goes on from there");
         // The rounds that are left out say nothing about the speed.
         self.reports.speed = Default::default();
         self.sync.restart_log(&mut self.disk, certified, entry);

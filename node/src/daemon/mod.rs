@@ -145,9 +145,8 @@ impl Daemon {
             protocol.distrust_log();
         }
         if restored > 0 {
+            tracing::debug!(entries = restored, certified = protocol.certified(), "replayed");
             info!(
-                entries = restored,
-                certified = protocol.certified(),
                 model_from,
                 seconds = format!("{:.2}", resumed.elapsed().as_secs_f64()),
                 "resumed from the log"
@@ -314,7 +313,7 @@ impl Daemon {
     fn do_chores(&mut self) -> Result<(), DaemonError> {
         self.protocol.set_time_of_day(unix_s(), self.now());
         self.reports.report_progress(&self.protocol, &self.network, &mut self.disk);
-        self.reports.tell_deciding(&self.protocol, &self.names);
+        self.reports.tell_members(&self.protocol, &self.names);
         let has_finished = self.compute.report_if_finished(&self.protocol, || {
             members::exported(&members::contributions(&self.protocol, &self.names))
         });

@@ -104,7 +104,7 @@ impl Schema {
             unknown.iter().map(|row| excerpt(&raw.labels[*row])),
         );
         notes.push(format!(
-            "warning: {} rows are left out, because no founder of the run had their classes: {}; a new run can have them",
+            "warning: {} rows are left out, because the run began without their classes: {}; a new run can have them",
             unknown.len(),
             listed(new.into_iter())
         ));
@@ -123,7 +123,7 @@ impl Schema {
         {
             return Err(AssembleError::Features { found, run });
         }
-        notes.extend((found > run).then(|| format!("warning: features after the first {run} are left out, because no founder of the run had them")));
+        notes.extend((found > run).then(|| format!("warning: features after the first {run} are left out, because the run began without them")));
         widen(&mut raw.values, run);
         Ok(())
     }

@@ -1,4 +1,4 @@
-//! Pins the rules of protocols 20 and 21 by whole simulated runs. The digests are those that releases 0.3.0 and 0.4.0 compute.
+//! Pins the rules of protocols 20 to 22 by whole simulated runs. The digests are the ones that releases 0.3.0 to 0.5.0 compute.
 //!
 //! A soak compares nodes of one build, so it cannot notice a changed rule. Here, any change of a plan, a weight, a verdict or an
 //! encoding gives another digest. Such a change needs a new protocol version, or a setting in the manifest.
@@ -115,7 +115,11 @@ impl Case {
 
 /// The digests that a release has computed for a case.
 fn pinned(case: &str) -> &'static str {
-    let lines = include_str!("../../../tests/fixtures/released/4d73954/simulated.txt").lines();
+    let lines = concat!(
+        include_str!("../../../tests/fixtures/released/4d73954/simulated.txt"),
+        include_str!("../../../tests/fixtures/released/0.5.0/simulated.txt")
+    )
+    .lines();
     lines.filter_map(|line| line.split_once(' ')).find(|line| line.0 == case).expect(case).1
 }
 
@@ -309,5 +313,45 @@ fn protocol_21_with_rollbacks() {
     assert_eq!(
         case.digests(|event| matches!(event, Event::RolledBack(_))),
         pinned("protocol_21_with_rollbacks")
+    );
+}
+
+#[test]
+fn protocol_22_with_overlap_orthogonalized_steps_and_liars() {
+    let settings = json!({"version": 22, "early_s": 1, "guard": true});
+    let mut case = Case {
+        founders: 2,
+        lies: &[FaultKind::Borderline, FaultKind::SignFlip],
+        upload: 150e3,
+        ..Case::sparse(8, [140_000, 300], 400, settings)
+    };
+    case.settings["sparse"]["overlap"] = true.into();
+    case.settings["sparse"]["orthogonalize"] = true.into();
+    assert_eq!(
+        case.digests(|event| matches!(event, Event::Suspected { .. })),
+        pinned("protocol_22_with_overlap_orthogonalized_steps_and_liars")
+    );
+}
+
+#[test]
+fn protocol_22_with_three_members_and_an_accident() {
+    let case = Case::sparse(3, [3000, 40], 120, json!({"version": 22}));
+    assert_eq!(
+        Case { lies: &[FaultKind::Zero], ..case }
+            .digests(|event| matches!(event, Event::Finished { .. })),
+        pinned("protocol_22_with_three_members_and_an_accident")
+    );
+}
+
+#[test]
+fn protocol_22_with_the_subspace_method() {
+    let settings = json!({
+        "version": 22, "rounds": 48, "rounds_per_height": 2, "slots_per_round": 256, "redundancy": 3, "selection": "nnm",
+        "local_steps": 4, "local_steps_max": 12, "audit_permille": 500, "step_auto": true, "guard": true,
+    });
+    let case = Case { lies: &[FaultKind::SignFlip], ..Case::new(6, [300, 40], settings) };
+    assert_eq!(
+        case.digests(|event| matches!(event, Event::Convicted { .. })),
+        pinned("protocol_22_with_the_subspace_method")
     );
 }

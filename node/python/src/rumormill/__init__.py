@@ -1,4 +1,4 @@
-"""Train one model on many machines that do not trust each other.
+"""Train one model on many machines, without trusting each other's numbers.
 
 `together` goes around a PyTorch training loop, which keeps its own optimizer and data.
 
@@ -72,7 +72,7 @@ def minimize(
     stay: bool = False,
     **flags: Any,
 ) -> Result:
-    """Minimizes the mean of `f(x, seed)`. `x0` is an array, a dict of arrays or a `torch.nn.Module`, and stays as it is.
+    """Minimizes the mean of `f(x, seed)`. `x0` is an array, a dict of arrays or a `torch.nn.Module`. It is not changed.
 
     `sigma` is the width of probes: a number, one per parameter, or a dict like `x0`. The run ends after `evaluations=`
     calls, or after `seconds=`. `f` runs in a process per core, so what it changes does not come back.

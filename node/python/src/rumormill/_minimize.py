@@ -1,4 +1,4 @@
-"""Minimizes a function that has no gradient. The node starts `_worker.py` once per core, and that calls the function."""
+"""Minimizes a function that has no gradient. The node starts a `_worker.py` per core, which calls it."""
 
 import copy
 import json
@@ -40,7 +40,9 @@ class Form:
         self.torch = "torch" in sys.modules and isinstance(x0, sys.modules["torch"].nn.Module)
         self.x0 = copy.deepcopy(x0)
         named = dict(x0.named_parameters()) if self.torch else x0 if isinstance(x0, Mapping) else {"x": x0}
-        self.arrays = {name: numbers(values, f"x0[{name!r}]" if named is x0 else "x0") for name, values in named.items()}
+        self.arrays = {
+            name: numbers(values, f"x0[{name!r}]" if named is x0 else "x0") for name, values in named.items()
+        }
 
     def flat(self, arrays: Mapping[Any, Any]) -> list[float]:
         """A number for each parameter, from a number or an array for each name."""

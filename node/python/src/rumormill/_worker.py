@@ -1,4 +1,4 @@
-"""A process that calls the function of `minimize`. It reads a seed and the parameters from each line, and prints a number."""
+"""Calls the function of `minimize`. It reads a seed and the parameters from each line, and prints a number."""
 
 import os
 import pickle

@@ -20,7 +20,7 @@ pub(crate) fn run() -> Result<u8> {
             Ok(Answer::View(view)) => {
                 let state = match &view.waits {
                     _ if view.is_finished => "finished".into(),
-                    _ if view.members.is_empty() => "waits for its founders".into(),
+                    _ if view.members.is_empty() => "waits for its first members".into(),
                     Some(reason) => format!("waits: {reason}"),
                     None => view.progress(),
                 };

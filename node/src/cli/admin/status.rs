@@ -68,7 +68,7 @@ fn check(directory: &Path) -> Result<u8> {
             (1, format!("this node is excluded; `{}` says why", command_for("peers", directory)))
         }
         _ if view.is_finished => (0, "ok: finished".into()),
-        _ if status.members == 0 => (4, "waits for the founders of the run".into()),
+        _ if status.members == 0 => (4, "waits for the first members of the run".into()),
         Some(reason) => (4, format!("waits: {reason}")),
         None => {
             let follows =

@@ -198,7 +198,7 @@ pub(crate) fn check_admission(
              `rumormill join TICKET`"
         ),
         Admission::Closed if !is_founder => bail!(
-            "this run is closed, and its run.toml does not name this node; its founders must \
+            "this run is closed, and its run.toml does not name this node; its creator must \
              include {}",
             identity.node_id()
         ),

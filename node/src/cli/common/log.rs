@@ -48,10 +48,13 @@ pub(crate) fn start(level: &str, format: LogFormat) -> Result<(), String> {
         );
     let repeats = matches!(level, "error" | "warn" | "info").then(Repeats::default);
     let registry = tracing_subscriber::registry().with(filter).with(repeats);
+    let fields = debug_fn(write_field).delimited(" ");
     match format {
-        LogFormat::Text => {
-            registry.with(lines.fmt_fields(debug_fn(write_field).delimited(" "))).init()
+        // A person who watches needs no clock.
+        LogFormat::Text if level == "info" && std::io::stderr().is_terminal() => {
+            registry.with(lines.without_time().fmt_fields(fields)).init()
         }
+        LogFormat::Text => registry.with(lines.fmt_fields(fields)).init(),
         LogFormat::Json => registry.with(lines.json()).init(),
     }
     Ok(())

@@ -124,7 +124,7 @@ fn draw(frame: &mut Frame<'_>, view: &RunView, help: &str) {
         let (name, color) = match member.state {
             MemberState::Working => ("working", Color::Blue),
             MemberState::Away => ("away", Color::Gray),
-            MemberState::Suspected => ("suspected", Color::Yellow),
+            MemberState::Suspected => ("left out", Color::Yellow),
             MemberState::Excluded => ("excluded", Color::Red),
         };
         let why = member.why.as_ref().map(|why| format!(" {why}")).unwrap_or_default();

@@ -6,27 +6,33 @@ use anyhow::{Context, Result};
 use rumormill::base::sample::KeyedRng;
 
 const SCRIPT: &str = include_str!("../../../python/examples/train.py");
+const GAME: &str = include_str!("../../../python/examples/pig.py");
+const GAME_START: &str = include_str!("../../../python/examples/pig.csv");
 
-/// Made-up machines that fail if they are too hot for their load. Each table has machines of its own range of loads.
-fn table(seed: u64, rows: usize, least_load: f32) -> String {
+/// Made-up machines that fail if they are too hot for their load. Each type has a limit of its own, and one table has too few rows to
+/// learn them all.
+fn table(seed: u64, rows: usize) -> String {
+    let rng = &mut KeyedRng::from_seed("rumormill v21 example", 0, 0);
+    let limits: [f32; 60] = std::array::from_fn(|_| rng.symmetric(30.0));
     let rng = &mut KeyedRng::from_seed("rumormill v21 example", seed, 0);
     let row = |_| {
-        let [load, heat, noise] = [40.0, 30.0, 6.0].map(|range| rng.symmetric(range));
-        let (load, is_oiled) = (least_load + 40.0 + load, rng.index(2) == 0);
-        let fails = heat + (load - 60.0) / 2.0 + noise > if is_oiled { 8.0 } else { -8.0 };
-        let [is_oiled, fails] = [is_oiled, fails].map(|is| if is { "yes" } else { "no" });
-        format!("{load:.1},{:.1},{is_oiled},{fails}\n", 60.0 + heat)
+        let ([load, heat], kind) =
+            ([20.0, 30.0].map(|range| rng.symmetric(range)), rng.index(limits.len()));
+        let fails = if heat + load / 2.0 > limits[kind] { "yes" } else { "no" };
+        format!("M{kind},{:.1},{:.1},{fails}\n", 60.0 + load, 60.0 + heat)
     };
-    format!("load,temperature,oiled,fails\n{}", String::from_iter((0..rows).map(row)))
+    format!("type,load,temperature,fails\n{}", String::from_iter((0..rows).map(row)))
 }
 
 /// Runs the command.
 pub(crate) fn run() -> Result<u8> {
     let files = [
         ("train.py", SCRIPT.into(), "a PyTorch script that needs no download"),
-        ("mine.csv", table(1, 300, 0.0), "a table of made-up machines"),
-        ("theirs.csv", table(2, 300, 40.0), "a friend's table"),
-        ("new.csv", table(3, 10, 20.0), "rows to predict"),
+        ("pig.py", GAME.into(), "a dice game with two parameters to tune"),
+        ("pig.csv", GAME_START.into(), "their first values"),
+        ("mine.csv", table(1, 600), "a table of made-up machines"),
+        ("theirs.csv", table(2, 600), "a friend's table"),
+        ("new.csv", table(3, 10), "rows to predict"),
     ];
     for (name, text, what) in files {
         match std::fs::File::create_new(name).and_then(|mut file| file.write_all(text.as_bytes())) {

@@ -218,7 +218,7 @@ async fn start(
     anyhow::ensure!(outcome.ending != Ending::Followed, Superseded);
     was_written.try_iter().collect::<Result<()>>()?;
     if let Some(failure) = learner.failure() {
-        anyhow::bail!("{failure}; the same command goes on from the last certified height");
+        anyhow::bail!("{failure}; the same command goes on from where it has stopped");
     }
     if let Some(refusal) = outcome.refusal {
         anyhow::bail!(
@@ -316,14 +316,12 @@ fn set_up(
         0.0 => None,
         seconds => Some(Duration::try_from_secs_f64(seconds).context("node.checkpoint_s")?),
     };
-    tracing::info!(
-        "run {} ({} on {}), peer id {}, data directory {}",
-        run.short(),
-        crate::console::model_name(&file.run.model),
-        file.run.data,
-        identity.peer_id(),
-        directory.display()
-    );
+    let what = match file.run.has_scripts() || file.run.is_black_box() {
+        true => file.run.data.clone(),
+        false => format!("{} on {}", crate::console::model_name(&file.run.model), file.run.data),
+    };
+    tracing::info!("run {} ({what}), data directory {}", run.short(), directory.display());
+    tracing::debug!("peer id {}", identity.peer_id());
     tracing::info!("{}", crate::config::method::statement(&file.run));
     let limits = if args.with_parent { Limits::default() } else { Limits::new(&part, &file.run) };
     if !args.with_parent
@@ -436,17 +434,16 @@ fn finish(args: &Options, model: &str, directory: &Path, outcome: &NodeEnd) -> R
     } else if let Some(steps) = status.steps {
         // Stdout is the script's.
         say!(
-            "the run is at {steps}; model {}, which `{}` writes",
-            line.state_hash.as_deref().unwrap_or_default(),
-            command_for("export", directory)
+            "the run is at {steps}; `{}` writes its model, {:.16}",
+            command_for("export", directory),
+            line.state_hash.as_deref().unwrap_or_default()
         );
     } else if outcome.ending == Ending::Certified {
         crate::console::print(&format!(
-            "certified: {} rounds, {} members, digest {}\nmodel {}, {}{}, \
+            "finished: {} rounds, {} members, model {}\n{}{}, \
              {} {} here\n",
             status.round,
             status.members,
-            line.digest.as_deref().unwrap_or_default(),
             line.state_hash.as_deref().unwrap_or_default(),
             measure.rows(),
             measure.quality(line.accuracy, line.loss),
@@ -478,8 +475,8 @@ fn finish(args: &Options, model: &str, directory: &Path, outcome: &NodeEnd) -> R
         Ending::Stopped => {
             if !outcome.have_scripts_ended {
                 tracing::info!(
-                    "stopped after {} certified heights; the same command goes on from there",
-                    status.certified
+                    "stopped in round {}; the same command goes on from there",
+                    status.round
                 );
             }
             Ok(line.failure.map_or(0, |failure| report_failure(failure, measure)))

@@ -13,6 +13,9 @@ const NO_PEER_WARNING: Duration = Duration::from_secs(20);
 /// While nothing but the progress changes, the node's age grows by this factor from line to line. A month has about 500 lines.
 const PAUSE_GROWTH: f64 = 1.02;
 
+/// A script has lines of its own. Beside it, the time since the last line is this long at first, and grows with the run up to the second.
+const BESIDE_SCRIPT: [Duration; 2] = [Duration::from_secs(30), Duration::from_secs(600)];
+
 /// Logs the progress, at first every few seconds. The node that has the run's key starts the run.
 pub(crate) async fn watch(handle: Handle, has_run_key: bool, stays: bool) {
     let (mut before, mut explained, started) = (None, false, Instant::now());
@@ -26,7 +29,11 @@ pub(crate) async fn watch(handle: Handle, has_run_key: bool, stays: bool) {
             return;
         };
         let (peers, waits_for) = (status.peers.len(), view.waits.clone());
+        let has_script = view.steps.is_some();
+        // Most friends are fewer than four, and `share` has told the creator what that means.
+        let is_plain = has_script && defense.is_none() && status.defense.updates == 0;
         if gathering.is_none()
+            && !is_plain
             && defense.replace(status.defense.clone()).as_ref() != Some(&status.defense)
         {
             tracing::info!("the run {}", status.defense);
@@ -48,9 +55,7 @@ pub(crate) async fn watch(handle: Handle, has_run_key: bool, stays: bool) {
         }
         if stays && view.is_finished {
             if !std::mem::replace(&mut finished, true) {
-                tracing::info!(
-                    "the run is finished; this node stays for late friends, until Ctrl-C"
-                );
+                tracing::info!("this node stays for late friends, until Ctrl-C");
             }
             continue;
         }
@@ -59,9 +64,14 @@ pub(crate) async fn watch(handle: Handle, has_run_key: bool, stays: bool) {
             continue;
         }
         let (kind, age) = ((gathering, waits_for.is_some()), started.elapsed());
-        if last_line.is_some_and(|(was, then): (_, Duration)| {
-            was == kind && age < then.mul_f64(PAUSE_GROWTH)
-        }) {
+        let is_beside_script = has_script && !waits;
+        let due = |then: Duration| match is_beside_script {
+            true => then + then.clamp(BESIDE_SCRIPT[0], BESIDE_SCRIPT[1]),
+            false => then.mul_f64(PAUSE_GROWTH),
+        };
+        // The first rounds say little about the speed.
+        let is_early = is_beside_script && view.seconds_left.is_none() && age < BESIDE_SCRIPT[0];
+        if is_early || last_line.is_some_and(|(was, then)| was == kind && age < due(then)) {
             continue;
         }
         last_line = Some((kind, age));
@@ -71,16 +81,16 @@ pub(crate) async fn watch(handle: Handle, has_run_key: bool, stays: bool) {
             ),
             (Some((present, needed)), _) => tracing::info!(
                 "waiting for the node that has run.key to start the run: {present} of {needed} \
-                 founders are present, {peers} connected",
+                 members are present, {peers} connected",
             ),
             (None, Some(reason)) => {
-                tracing::info!(round = status.round, peers, "waits: {reason}");
+                tracing::info!("waits in round {}: {reason}", status.round);
             }
             (None, None) => {
                 let quality = view.quality().map(|text| text + ", ").unwrap_or_default();
                 let left = view.seconds_left.map(|left| span(left) + " left, ").unwrap_or_default();
                 tracing::info!(
-                    "{}, {quality}{left}{:.1} MB sent, {peers} peers",
+                    "{}, {quality}{left}{:.1} MB sent",
                     view.progress(),
                     view.bytes_sent as f64 / 1e6,
                 );

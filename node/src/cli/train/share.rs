@@ -216,7 +216,7 @@ fn make_run(args: &ShareArgs, code: Option<String>) -> Result<Option<(RunFile, b
     if gathers {
         check_out(&init)?;
         let Some(rows) = gather(args, &init, &key)? else {
-            say!("stopped before all founders were there; no run was made, and its ticket is void");
+            say!("stopped before all members were there; no run was made, and its ticket is void");
             return Ok(None);
         };
         init.run.founders_rows = Some(rows);
@@ -248,7 +248,7 @@ fn gather(args: &ShareArgs, init: &InitArgs, key: &Identity) -> Result<Option<Fo
     );
     let members = init.members.unwrap_or(1);
     say!(
-        "the run is made when {members} founders are there, from summaries of their rows; --members sets their number"
+        "the run is made when {members} members are there, from summaries of their rows; --members sets their number"
     );
     let keys = Some(Keys::from_seed(key.seed()));
     let teller = Invitation::new(

@@ -305,7 +305,7 @@ impl Peers {
             return;
         }
         if self.sought.len() < target {
-            info!(%peer, "found a peer");
+            debug!(%peer, "found a peer");
             self.sought.insert(peer);
             network.want(peer, addresses);
         }

@@ -63,10 +63,7 @@ impl fmt::Display for Defense {
             _ if by.is_empty() => {
                 f.write_str("takes the plain mean of all updates, so no member may lie")
             }
-            0 => write!(
-                f,
-                "cannot outvote a lying member yet; from four working members on, it uses {by}"
-            ),
+            0 => f.write_str("cannot outvote a lying member yet; that takes four members"),
             1 => write!(f, "withstands 1 lying member, by {by}"),
             _ => write!(f, "withstands {updates} lying members, by {by}"),
         }?;
@@ -95,9 +92,7 @@ mod tests {
             ..Manifest::template()
         };
         let text = |run: &Manifest, voters, working| Defense::new(run, voters, working).to_string();
-        assert!(text(&run, 1, 2).ends_with(
-            "a lying member yet; from four working members on, it uses MoNNA and audits"
-        ));
+        assert!(text(&run, 1, 2).ends_with("a lying member yet; that takes four members"));
         assert_eq!(
             text(&run, 4, 7),
             "withstands 2 lying members, by MoNNA and audits; of those that decide, 1 may lie"

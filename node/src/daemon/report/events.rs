@@ -2,6 +2,7 @@
 
 use std::time::{Duration, Instant};
 
+use rumormill::data::listed;
 use rumormill::protocol::{Event, Protocol};
 use rumormill::run::script_loss::ROLLBACKS_MAX;
 use tracing::{debug, error, info, warn};
@@ -11,7 +12,8 @@ use crate::daemon::error::{DaemonError, TWO_HISTORIES};
 use crate::daemon::peers::names::Names;
 use crate::daemon::report::status::Reports;
 use crate::daemon::report::summary::RunLength;
-use crate::storage::identity::{name_of, peer_of};
+use crate::storage::identity::name_of;
+
 impl Reports {
     /// Tells the user about an event of the protocol.
     pub(crate) fn log_event(
@@ -25,7 +27,8 @@ impl Reports {
             // A node that has fetched a checkpoint begins anew.
             Event::Started { .. } if std::mem::replace(&mut self.has_started, true) => {}
             Event::Started { members } => {
-                info!(members, "the run has started");
+                info!("the run has started");
+                debug!(members, "founded");
                 let manifest = protocol.manifest();
                 if manifest.compares_members() && !manifest.has_references() {
                     self.tell_once(
@@ -38,9 +41,7 @@ impl Reports {
                     info!("sparse.fit.{key} has no effect: its rule is only in runs of release 0.4.0");
                 }
             }
-            Event::Joined { height } => {
-                info!(height = height.0, "this node is a member");
-            }
+            Event::Joined { .. } => info!("this node is a member"),
             Event::Closed { round, impatient } => {
                 if *impatient {
                     debug!(
@@ -57,7 +58,7 @@ impl Reports {
                     if is_warning { self.tell_once(&text) } else { info!("{text}") }
                 }
                 if self.weighed == PRICED_ROUND {
-                    round_cost(protocol).iter().for_each(|cost| info!("{cost}"));
+                    round_cost(protocol).iter().for_each(|cost| debug!("{cost}"));
                 }
             }
             Event::Certified { height, view, records, digest } => {
@@ -67,11 +68,8 @@ impl Reports {
             Event::Left => info!("this node has given up its vote"),
             Event::Elected { voters } => debug!(votes = voters.len(), "the voters have changed"),
             Event::Differs { peer, height } => {
-                let peer = name_of(peer);
-                error!(
-                    "{peer} has another history of this run after {} certified heights. {TWO_HISTORIES}",
-                    height.0
-                );
+                let round = height.0 * u64::from(protocol.manifest().rounds_per_height);
+                error!("{} has another history of this run after round {round}. {TWO_HISTORIES}", name_of(peer));
             }
             Event::Stalled { reason } => debug!(reason, "stalled"),
             Event::Resumed => debug!("goes on"),
@@ -80,30 +78,24 @@ impl Reports {
                 error!("this node's records no longer count: {}", DaemonError::Twin);
             }
             Event::Equivocation { origin, height } => {
-                let peer = peer_of(*origin).map(|peer| peer.to_string()).unwrap_or_default();
+                debug!(height = height.0, "equivocation");
                 self.tell_once(&format!(
-                    "{peer} signed two contradicting segments of height {}; its records no longer \
-                     count. If two machines use copies of its folder, give one of them an empty one",
-                    height.0
+                    "{} is excluded: it has signed two contradicting messages. If two machines use copies of its folder, give one of \
+                     them an empty one",
+                    name_of(origin)
                 ));
             }
-            Event::Convicted { origin, from, score } => {
-                let peer = peer_of(*origin).map(|peer| peer.to_string()).unwrap_or_default();
+            Event::Convicted { origin, score, .. } => {
                 self.tell_once(&format!(
-                    "{peer} is excluded from height {} on: its bytes do not match what {} other \
-                     members measure for the same slots (correlation {:.2})",
-                    from.0, score.auditors, score.correlation
+                    "{} is excluded: {} other members have repeated its work, and found other bytes (correlation {:.2})",
+                    names.of(origin).unwrap_or_else(|| name_of(origin)), score.auditors, score.correlation
                 ));
             }
             Event::Suspected { .. } if protocol.manifest().sparse.is_some() && protocol.manifest().has_references() => {}
-            Event::Suspected { origins, from } => {
-                let names = origins.iter().map(name_of).collect::<Vec<String>>().join(", ");
-                let names = if names.is_empty() { "none".into() } else { names };
-                match protocol.manifest().sparse {
-                    Some(_) => info!(round = from.0 - 2, "left out by MoNNA: {names}"),
-                    None if origins.is_empty() => info!(from = from.0, "no member is suspected any more"),
-                    None => info!(from = from.0, "suspected after audits, without weight for now: {names}"),
-                }
+            Event::Suspected { origins, .. } if origins.is_empty() => info!("no member is left out any more"),
+            Event::Suspected { origins, .. } => {
+                let by = if protocol.manifest().sparse.is_some() { "by MoNNA" } else { "after audits" };
+                info!("left out {by}: {}", listed(origins.iter().map(|member| names.label(member))));
             }
             Event::RolledBack(rollback) if protocol.manifest().has_scripts() => warn!(
                 "the scripts' loss has diverged, so the run returns to the model after round {}, and goes on with a lower learning \
@@ -138,18 +130,18 @@ impl Reports {
             }
             Event::OtherSeeds(_) => {}
             Event::CatchingUp { certified, target, from } => {
-                let peer = peer_of(*from).map(|peer| peer.to_string()).unwrap_or_default();
                 // Each answer brings a part. The user is told now and then.
                 let now = Instant::now();
                 if self.told_catching_up.is_none_or(|last| now - last > CATCH_UP_NEWS.max(age / 10))
                 {
                     self.told_catching_up = Some(now);
-                    info!(certified, target, from = peer, "catching up");
+                    info!("catching up with {}: {} %", names.label(from), 100 * certified / target.max(&1));
                 }
             }
             Event::Finished { digest } => {
                 let dropped = protocol.stats().dropped;
-                info!(%digest, dropped, "all rounds are certified");
+                debug!(%digest, dropped, "the last height is certified");
+                info!("the run is finished");
                 RunLength::of(protocol).note().iter().for_each(|note| info!("{note}"));
             }
         }
@@ -167,7 +159,7 @@ impl Reports {
 /// Minimum time between two messages about catching up.
 const CATCH_UP_NEWS: Duration = Duration::from_secs(5);
 
-/// The cost of a round is told after this number of rounds, when its times have settled.
+/// The cost of a round is logged after this number of rounds, when its times have settled.
 const PRICED_ROUND: u64 = 8;
 
 /// What a round of the sparse method costs on these links, if that is known.

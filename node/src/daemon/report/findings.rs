@@ -65,7 +65,7 @@ fn causes(finding: Finding) -> &'static str {
 /// A few words for a table of members.
 pub(super) fn short(attended: MemberAttendance) -> Option<String> {
     let finding = attended.lasting()?;
-    let verdict = if finding.leaves_out() { "and left out:" } else { "but" };
+    let verdict = if finding.leaves_out() { "because" } else { "but" };
     Some(format!("{verdict} {}", reason(finding)))
 }
 

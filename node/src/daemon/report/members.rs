@@ -76,10 +76,7 @@ impl MemberLine {
         let rounds = rounds.map(|rounds| format!("in {rounds} of its rounds"));
         match (self.excluded_from_round, self.cause) {
             (Some(round), Some(cause)) => format!("from round {round} on, by {cause}"),
-            _ if self.suspected => {
-                rounds.map(|rounds| rounds + "; ").unwrap_or_default()
-                    + "suspected: no weight for now"
-            }
+            _ if self.suspected => rounds.map(|rounds| rounds + "; ").unwrap_or_default() + "now",
             _ => rounds.unwrap_or("no".into()),
         }
     }

@@ -6,11 +6,12 @@ use std::time::{Duration, Instant};
 
 use libp2p::Multiaddr;
 use rumormill::base::id::{NodeId, Origin, Round};
+use rumormill::data::listed;
 use rumormill::protocol::Protocol;
 use rumormill::run::manifest::Manifest;
 use rumormill::subspace::pace::Pace;
 use tokio::sync::watch;
-use tracing::info;
+use tracing::{debug, info};
 
 use crate::daemon::peers::names::Names;
 use crate::daemon::report::api::ProgressUpdate;
@@ -18,6 +19,7 @@ use crate::daemon::report::findings::Told;
 use crate::daemon::report::history::History;
 use crate::daemon::report::members::deciding;
 use crate::daemon::report::speed::Speed;
+use crate::daemon::report::view::StepCount;
 use crate::daemon::sync::DiskResult;
 use crate::net::{Network, reach};
 use crate::storage::disk::Disk;
@@ -50,6 +52,9 @@ pub(crate) struct Reports {
     pub(super) has_started: bool,
     /// The voters as they were last seen, and when the user is told of them. Their names may still be on their way.
     voters: (Vec<Origin>, Option<Instant>),
+    /// The members as they were last seen, and the newcomers of which the user is still to be told, with the time for that.
+    members: BTreeSet<NodeId>,
+    newcomers: (Vec<NodeId>, Option<Instant>),
     /// The node's addresses, as the user was told them.
     pub(super) addresses: Vec<Multiaddr>,
     /// Where scripts find them.
@@ -78,6 +83,8 @@ impl Reports {
             has_visitor: false,
             has_started: false,
             voters: (Vec::new(), None),
+            members: BTreeSet::new(),
+            newcomers: (Vec::new(), None),
             addresses: Vec::new(),
             addresses_file: directory.map(|directory| directory.join("addresses")),
         }
@@ -105,12 +112,15 @@ impl Reports {
         if protocol.training().round().0 != self.progress.borrow().round || protocol.is_resting() {
             self.moved = Instant::now();
         }
-        let done = gradients(protocol.manifest(), protocol.training().round().0);
+        let done = match StepCount::of(protocol) {
+            Some(steps) => steps.done as f64,
+            None => gradients(protocol.manifest(), protocol.training().round().0),
+        };
         // The first point of the metrics history holds the training up for long.
         if self.history.as_ref().is_none_or(|history| !history.points.is_empty()) {
             self.speed.note(protocol.stats().running.as_secs_f64(), done);
         }
-        self.tell_addresses(network, disk);
+        self.tell_addresses(protocol, network, disk);
         let progress = ProgressUpdate {
             round: protocol.training().round().0,
 
@@ -122,14 +132,25 @@ impl Reports {
         self.progress.send_replace(progress);
     }
 
-    /// Tells the user at which addresses others reach this node, whenever these change.
-    fn tell_addresses(&mut self, network: &Network, disk: &mut Disk<DiskResult>) {
+    /// Tells the user the best address of this node, whenever its reach changes. A script's output needs the room.
+    fn tell_addresses(
+        &mut self,
+        protocol: &Protocol,
+        network: &Network,
+        disk: &mut Disk<DiskResult>,
+    ) {
         let addresses = network.addresses();
         if addresses == self.addresses {
             return;
         }
-        for address in addresses.iter().filter(|address| !self.addresses.contains(address)) {
-            info!("listening on {address} ({})", reach(address));
+        let is_news = addresses.first().map(reach) != self.addresses.first().map(reach)
+            && !protocol.manifest().has_scripts();
+        for (rank, address) in addresses.iter().enumerate() {
+            if rank == 0 && is_news {
+                info!("listening on {address} ({})", reach(address));
+            } else if !self.addresses.contains(address) {
+                debug!("listening on {address} ({})", reach(address));
+            }
         }
         if let Some(path) = self.addresses_file.clone() {
             let text: String = addresses.iter().map(|address| format!("{address}\n")).collect();
@@ -138,8 +159,9 @@ impl Reports {
         self.addresses = addresses;
     }
 
-    /// Tells a member who decides, whenever that changes.
-    pub(crate) fn tell_deciding(&mut self, protocol: &Protocol, names: &Names) {
+    /// Tells a member who has come and who decides, whenever that changes.
+    pub(crate) fn tell_members(&mut self, protocol: &Protocol, names: &Names) {
+        self.tell_newcomers(protocol, names);
         let (state, (known, due)) = (protocol.state(), &mut self.voters);
         if *known != state.voters().voting() && state.roster().origin(&protocol.id()).is_some() {
             (*known, *due) = (state.voters().voting().to_vec(), Some(Instant::now() + NAMES_WAIT));
@@ -147,6 +169,21 @@ impl Reports {
         let is_at_end = protocol.is_finished() || state.stage().is_paused();
         if due.take_if(|due| *due < Instant::now()).is_some() && !is_at_end {
             info!("{}", deciding(protocol, names));
+        }
+    }
+
+    fn tell_newcomers(&mut self, protocol: &Protocol, names: &Names) {
+        let (roster, (newcomers, due)) = (protocol.state().roster(), &mut self.newcomers);
+        if roster.members() != self.members.len() {
+            let now = BTreeSet::from_iter(roster.ids().map(|(_, member)| *member));
+            newcomers
+                .extend(now.difference(&self.members).filter(|member| **member != protocol.id()));
+            self.members = now;
+            due.get_or_insert(Instant::now() + NAMES_WAIT);
+        }
+        if due.take_if(|due| *due < Instant::now()).is_some() && !newcomers.is_empty() {
+            let verb = if newcomers.len() == 1 { "takes" } else { "take" };
+            info!("{} {verb} part", listed(newcomers.drain(..).map(|member| names.label(&member))));
         }
     }
 

@@ -63,7 +63,7 @@ pub struct RunView {
 pub struct StepCount {
     /// The steps of all certified rounds.
     pub done: u64,
-    /// Those of the whole run, if it has a limit.
+    /// Those of the whole run, if it has a limit, or its scripts know their length.
     pub all: Option<u64>,
     /// The part of its time in which this node's script has waited, from 0 to 1.
     pub waiting: f64,
@@ -75,9 +75,17 @@ impl StepCount {
         let sparse =
             protocol.manifest().sparse.as_ref().filter(|_| protocol.manifest().has_scripts())?;
         let Stats { idle, running, .. } = protocol.stats();
+        let state = protocol.state();
+        let done = RunLength::of(protocol).pace.map_or(0, |pace| pace.steps);
+        let stated = state.outlook().map(|outlook| match state.stage().is_paused() {
+            true => done,
+            // A later loop begins at the steps of the earlier ones.
+            false if outlook.phase > 0 => done + u64::from(outlook.left),
+            false => done.max(outlook.length.into()),
+        });
         Some(StepCount {
-            done: RunLength::of(protocol).pace.map_or(0, |pace| pace.steps),
-            all: Some(sparse.steps).filter(|steps| *steps < ENDLESS_STEPS),
+            done,
+            all: Some(sparse.steps).filter(|steps| *steps < ENDLESS_STEPS).or(stated),
             waiting: (idle.as_secs_f64() / running.as_secs_f64().max(1e-9)).min(1.0),
         })
     }
@@ -129,12 +137,12 @@ impl Inspector<'_> {
     fn seconds_left(&self, round: u64, rounds: u64) -> Option<f64> {
         let manifest = self.protocol.manifest();
         let running_s = self.protocol.stats().running.as_secs_f64();
-        let done = gradients(self.protocol.manifest(), round);
-        let by_rounds = self
-            .reports
-            .speed
-            .pace_s(running_s, done)
-            .map(|pace_s| pace_s * (gradients(self.protocol.manifest(), rounds) - done));
+        let (done, all) = match StepCount::of(self.protocol) {
+            Some(steps) => (steps.done as f64, steps.all.map(|all| all as f64)),
+            None => (gradients(manifest, round), Some(gradients(manifest, rounds))),
+        };
+        let pace_s = self.reports.speed.pace_s(running_s, done);
+        let by_rounds = pace_s.zip(all).map(|(pace_s, all)| pace_s * (all - done).max(0.0));
         let stopping = self.protocol.state().stopping(manifest);
         let by_time = manifest
             .time_limit_s()
@@ -148,9 +156,9 @@ impl Inspector<'_> {
         let (manifest, roster) = (self.protocol.manifest(), self.protocol.state().roster());
         let Status { round, rounds, certified, counts, .. } = *status;
         let seconds = self.age.as_secs_f64();
-        let is_endless =
-            manifest.time_limit_ms == 0 && status.steps.is_some_and(|steps| steps.all.is_none());
-        let left = self.seconds_left(round, rounds).filter(|_| !is_endless);
+        let is_endless = manifest.time_limit_ms == 0
+            && manifest.sparse.as_ref().is_some_and(|sparse| sparse.steps >= ENDLESS_STEPS);
+        let left = self.seconds_left(round, rounds);
         // Before the first height, only the time says how long such a run is.
         let is_known = (manifest.time_limit_ms == 0 && !manifest.is_black_box()) || certified > 0;
         let rounds = if is_known && !is_endless { rounds } else { 0 };
@@ -165,7 +173,7 @@ impl Inspector<'_> {
                     (MemberState::Excluded, Some(format!("from round {round} on, by {cause}")))
                 }
                 _ if line.suspected && manifest.sparse.is_some() => {
-                    (MemberState::Suspected, finding.or(Some("left out by MoNNA".into())))
+                    (MemberState::Suspected, finding.or(Some("by MoNNA".into())))
                 }
                 _ if line.suspected => (MemberState::Suspected, Some("after audits".into())),
                 _ if !active.contains(origin) => (MemberState::Away, None),

@@ -204,7 +204,7 @@ async fn manifest(
                 let names = listed(doubtful.map(|name| excerpt(name)));
                 if !names.is_empty() {
                     say!(
-                        "warning: the founders' files differ in {names}, maybe by units or codes; the run's creator is shown how, and \
+                        "warning: the members' files differ in {names}, maybe by units or codes; the run's creator is shown how, and \
                          `rumormill look {}` shows yours",
                         inputs.data
                     );
@@ -214,9 +214,9 @@ async fn manifest(
             Response::Gathering { missing, .. } if told.replace(missing) != Some(missing) => {
                 visit.patience = MAKING_WAIT;
                 match missing {
-                    0 => say!("all founders are there; the run is being made"),
+                    0 => say!("all members are there; the run is being made"),
                     _ => say!(
-                        "the run's creator has a summary of your rows; founders that are still missing: {missing}"
+                        "the run's creator has a summary of your rows; members that are still missing: {missing}"
                     ),
                 }
             }
@@ -225,10 +225,7 @@ async fn manifest(
         }
         ensure!(
             timeout.is_none_or(|timeout| since.elapsed() < timeout),
-            Unreachable(
-                "the run was not made in time; the same command waits for it and its founders again"
-                    .into()
-            )
+            Unreachable("the run was not made in time; the same command waits for it again".into())
         );
         tokio::time::sleep(PAUSE).await;
     }

@@ -403,7 +403,7 @@ impl Summary {
             if self.exchanges.is_some() { "gradients" } else { "records" },
             "bytes in",
             "bytes out",
-            "digest"
+            "model"
         );
         for node in &self.per_node {
             let peer =
@@ -422,8 +422,8 @@ impl Summary {
                 node.probes,
                 node.bytes_in,
                 node.bytes_out,
-                node.digest.as_ref().map_or("-", |digest| &digest[..16.min(digest.len())]),
-                if node.certified == Some(false) { "  (not certified)" } else { "" },
+                node.state_hash.as_ref().map_or("-", |hash| &hash[..16.min(hash.len())]),
+                if node.certified == Some(false) { "  (not finished)" } else { "" },
             );
         }
         let rate = self.probes as f64 / self.seconds;

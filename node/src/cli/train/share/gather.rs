@@ -77,7 +77,7 @@ impl Gathering {
                         let rows = summary.rows;
                         self.friends.insert(peer, Some(summary));
                         tracing::info!(
-                            "a friend with {rows} rows is there; founders that are still missing: {}",
+                            "a friend with {rows} rows is there; members that are still missing: {}",
                             self.missing()
                         );
                     }
@@ -135,7 +135,7 @@ impl Gathering {
                     NetworkEvent::Disconnected { peer, .. } => {
                         let summary = self.friends.remove(&peer).flatten();
                         if summary.is_some() {
-                            tracing::info!("a friend has left; founders that are still missing: {}", self.missing());
+                            tracing::info!("a friend has left; members that are still missing: {}", self.missing());
                         }
                     }
                     NetworkEvent::NoHole { .. } => tell_no_hole(),
@@ -143,7 +143,7 @@ impl Gathering {
                 },
                 Some(call) = calls.recv() => if let Call::Ask(request, reply) = call {
                     is_stopped |= request == api::Request::Stop;
-                    let reason = format!("waits for the rows of its founders; still missing: {}", self.missing());
+                    let reason = format!("waits for the rows of its members; still missing: {}", self.missing());
                     let _ = reply.send(if is_stopped { Answer::Done } else { Answer::Refused { reason } });
                 },
                 _ = ticks.tick() => {
@@ -154,7 +154,7 @@ impl Gathering {
                     }
                 }
                 () = &mut stopped, if !is_stopped => is_stopped = true,
-                () = &mut late => bail!(Unreachable(format!("founders that have not come in time: {}; --members sets their number", self.missing()))),
+                () = &mut late => bail!(Unreachable(format!("members that have not come in time: {}; --members sets their number", self.missing()))),
             }
         }
         network.close(Duration::from_secs(1)).await;
