@@ -2,6 +2,7 @@
 
 use anyhow::{Context, Result};
 use rumormill::data::printable;
+use rumormill::model::objective::{BLACK_BOX, SCRIPT};
 
 /// Writes a line to stderr, as `eprintln!` does. Names of files and runs come from other people, so no line may control a terminal.
 macro_rules! say {
@@ -89,5 +90,13 @@ pub(crate) fn model_name(name: &str) -> String {
         (Some(penalty), _) => format!("linear:{penalty} regression"),
         (_, Some(layers)) => format!("mlp:{layers} regression"),
         _ => name.to_owned(),
+    }
+}
+
+/// What a run trains. For a script or a black box, `data` names the model.
+pub(crate) fn subject(model: &str, data: &str) -> String {
+    match [SCRIPT, BLACK_BOX].contains(&model) {
+        true => data.into(),
+        false => format!("{} on {data}", model_name(model)),
     }
 }

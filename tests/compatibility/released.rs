@@ -134,6 +134,17 @@ fn an_old_log_has_the_same_history_and_the_same_model() {
             "16 of 6448917",
             ["7431552236aa0ec4", "6d57418ec2ece23d", "00d16dff1c30164d"],
         ),
+        ("0.5.0/sparse", "5 of 87", ["30881b969c84ba05", "f1bebe73836cb642", "df5e4f43abad9c77"]),
+        (
+            "0.5.0/script",
+            "7 of 1431655763",
+            ["1f783a25cb4a3965", "d8e8cfb64ce37afc", "2a03210867eafd93"],
+        ),
+        (
+            "0.5.0/black-box",
+            "6 of 88",
+            ["709c0222f236f535", "37086e2ab1fc31f5", "c4e1e059e3ffb1b8"],
+        ),
     ] {
         let home = released(path);
         for name in nodes(&home) {

@@ -22,6 +22,12 @@ use crate::system::Stream;
 /// A function that gives no number for this many seeds at the start has a mistake.
 const TRIES: usize = 8;
 
+/// The first round should begin soon, so the base model is measured with at most this number of seeds.
+const BASE_SEEDS_MAX: usize = 20;
+
+/// What the function has given, for one seed after the other.
+type Answers = Vec<Result<f64, Dropped>>;
+
 /// The running program of a black box.
 pub struct Function {
     pool: Pool,
@@ -32,7 +38,7 @@ pub struct Function {
     tally: Mutex<Tally>,
     calls: AtomicU64,
     /// The values of the first and the last models, by their hashes and by seed.
-    values: Mutex<BTreeMap<[u8; 32], Vec<Result<f64, Dropped>>>>,
+    values: Mutex<BTreeMap<[u8; 32], Answers>>,
 }
 
 impl Function {
@@ -73,7 +79,7 @@ pub struct BlackBoxObjective {
     pub base: State,
     /// The sigma of each parameter.
     pub sigmas: Vec<f64>,
-    /// Number of seeds with which the first and the last model are measured.
+    /// Number of seeds with which the last model is measured.
     pub seeds: usize,
 }
 
@@ -82,12 +88,7 @@ impl BlackBoxObjective {
         point(state, end, &self.sigmas).iter().map(|value| format!(" {value:?}")).collect()
     }
 
-    fn call(
-        &self,
-        state: &State,
-        ends: &[Option<End<'_>>],
-        seeds: &[u32],
-    ) -> Vec<Result<f64, Dropped>> {
+    fn call(&self, state: &State, ends: &[Option<End<'_>>], seeds: &[u32]) -> Answers {
         let Some(function) = self.function.as_ref().filter(|_| self.failure().is_none()) else {
             return vec![Ok(f64::NAN); seeds.len()];
         };
@@ -98,7 +99,7 @@ impl BlackBoxObjective {
     }
 
     /// The values of a model for the first `count` seeds. No node of the process makes such a call twice.
-    fn answers(&self, state: &State, count: usize) -> Vec<Result<f64, Dropped>> {
+    fn answers(&self, state: &State, count: usize) -> Answers {
         let Some(function) = &self.function else { return Vec::new() };
         let mut all = function.values.lock();
         let known = all.entry(state.hash()).or_default();
@@ -110,6 +111,14 @@ impl BlackBoxObjective {
     /// Those values, with NaN for the missing ones.
     pub fn values(&self, state: &State, count: usize) -> Vec<f64> {
         self.answers(state, count).into_iter().map(|own| own.unwrap_or(f64::NAN)).collect()
+    }
+
+    /// The values that say how good a model is.
+    pub fn measure(&self, state: &State) -> Vec<f64> {
+        self.values(
+            state,
+            if *state == self.base { self.seeds.min(BASE_SEEDS_MAX) } else { self.seeds },
+        )
     }
 
     /// Makes the first calls, and finds out how the program reads its input.
@@ -182,7 +191,7 @@ impl Objective for BlackBoxObjective {
     fn quality(&self, state: &State, split: Split, scratch: &mut Scratch) -> Evaluation {
         let mut values = match split {
             Split::Sample => self.losses(state, &[None], &[], scratch),
-            _ => self.values(state, self.seeds),
+            _ => self.measure(state),
         };
         values.retain(|value| value.is_finite());
         let loss = values.iter().sum::<f64>() / values.len() as f64;
@@ -203,7 +212,7 @@ impl Objective for BlackBoxObjective {
         let Some(function) = &self.function else { return };
         function.tally.lock().conclude();
         let known = function.values.lock().get(&self.base.hash()).map_or(0, Vec::len);
-        let (first, last) = (self.values(&self.base, known), self.values(state, self.seeds));
+        let (first, last) = (self.values(&self.base, known), self.measure(state));
         if known >= TRIES && first.iter().zip(&last).all(|(first, last)| last > first) {
             tracing::warn!(
                 "the run ends worse than it has begun, for each of {known} seeds; take a smaller sigma, or more evaluations"

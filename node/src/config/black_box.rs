@@ -30,8 +30,8 @@ use crate::storage::weights;
 const EVALUATIONS: u64 = 10_000;
 const TIMEOUT_S: u32 = 300;
 
-/// The first and the last model are each measured with a hundredth of the calls, within these bounds.
-const SEEDS: [u64; 2] = [2, 20];
+/// The last model is measured with a hundredth of a member's calls, within these bounds.
+const SEEDS: [u64; 2] = [2, 1000];
 
 /// At most this number of pairs is repeated, to see whether seeds repeat the function. Games that are won or lost need so many.
 const REPEATED_MAX: u32 = 10;
@@ -125,8 +125,7 @@ impl RunArgs {
         let by_time = self.seconds.map(|limit_s| (limit_s / call_s * members as f64) as u64);
         let calls = evaluations.into_iter().chain(by_time).min().unwrap_or(EVALUATIONS);
         objective.seeds = (calls / members as u64 / 100).clamp(SEEDS[0], SEEDS[1]) as usize;
-        let first =
-            busy("calling your function", || objective.values(&objective.base, objective.seeds))[0];
+        let first = busy("calling your function", || objective.measure(&objective.base))[0];
         if wants_audits && repeats == Some(false) {
             say!(
                 "your function gives other values for the same parameters and seed, so members cannot audit each other. Each one's \

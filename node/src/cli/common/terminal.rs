@@ -13,7 +13,7 @@ use ratatui::widgets::{
 };
 use tokio::runtime::Handle as Runtime;
 
-use crate::console::{model_name, span};
+use crate::console::{span, subject};
 use crate::daemon::report::api::Handle;
 use crate::daemon::report::curve::bounds;
 use crate::daemon::report::history::Point;
@@ -100,7 +100,7 @@ fn draw(frame: &mut Frame<'_>, view: &RunView, help: &str) {
         Some(reason) => format!("waits: {reason}"),
         None => "training".into(),
     };
-    let title = format!("{}: {} on {} · {state}", view.name, model_name(&view.model), view.data);
+    let title = format!("{}: {} · {state}", view.name, subject(&view.model, &view.data));
     frame.render_widget(Paragraph::new(vec![Line::from(title), Line::from(quality)]), head);
     let left = view.seconds_left.map(|left| format!(" · {} left", span(left))).unwrap_or_default();
     let done = if view.rounds > 0 { view.round as f64 / view.rounds as f64 } else { 0.0 };

@@ -9,15 +9,18 @@ const SCRIPT: &str = include_str!("../../../python/examples/train.py");
 const GAME: &str = include_str!("../../../python/examples/pig.py");
 const GAME_START: &str = include_str!("../../../python/examples/pig.csv");
 
+/// The number of types of machines in the tables.
+const TYPES: usize = 60;
+
 /// Made-up machines that fail if they are too hot for their load. Each type has a limit of its own, and one table has too few rows to
 /// learn them all.
 fn table(seed: u64, rows: usize) -> String {
     let rng = &mut KeyedRng::from_seed("rumormill v21 example", 0, 0);
-    let limits: [f32; 60] = std::array::from_fn(|_| rng.symmetric(30.0));
+    let limits: [f32; TYPES] = std::array::from_fn(|_| rng.symmetric(30.0));
     let rng = &mut KeyedRng::from_seed("rumormill v21 example", seed, 0);
     let row = |_| {
         let ([load, heat], kind) =
-            ([20.0, 30.0].map(|range| rng.symmetric(range)), rng.index(limits.len()));
+            ([20.0, 30.0].map(|range| rng.symmetric(range)), rng.index(TYPES as u32) as usize);
         let fails = if heat + load / 2.0 > limits[kind] { "yes" } else { "no" };
         format!("M{kind},{:.1},{:.1},{fails}\n", 60.0 + load, 60.0 + heat)
     };

@@ -316,16 +316,12 @@ fn set_up(
         0.0 => None,
         seconds => Some(Duration::try_from_secs_f64(seconds).context("node.checkpoint_s")?),
     };
-    let what = match file.run.has_scripts() || file.run.is_black_box() {
-        true => file.run.data.clone(),
-        false => format!("{} on {}", crate::console::model_name(&file.run.model), file.run.data),
-    };
+    let what = crate::console::subject(&file.run.model, &file.run.data);
     tracing::info!("run {} ({what}), data directory {}", run.short(), directory.display());
     tracing::debug!("peer id {}", identity.peer_id());
     tracing::info!("{}", crate::config::method::statement(&file.run));
     let limits = if args.with_parent { Limits::default() } else { Limits::new(&part, &file.run) };
-    if !args.with_parent
-        && !(file.run.has_scripts() || file.run.is_black_box())
+    if !(args.with_parent || file.run.has_scripts() || file.run.is_black_box())
         && (entries.is_empty() || limits.written_per_day.or(limits.sent_per_month).is_some())
     {
         prepared.time_gradient(gradient)?;

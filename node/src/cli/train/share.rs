@@ -227,10 +227,9 @@ fn make_run(args: &ShareArgs, code: Option<String>) -> Result<Option<(RunFile, b
         _ => format!("as soon as {members} nodes are present"),
     };
     say!(
-        "made a new run, {}: {} on {}; it starts {start}",
+        "made a new run, {}: {}; it starts {start}",
         args.run.display(),
-        file.run.model,
-        file.run.data
+        crate::console::subject(&file.run.model, &file.run.data)
     );
     Ok(Some((file, gathers)))
 }

@@ -17,7 +17,7 @@ use libp2p::{Multiaddr, PeerId};
 use rumormill::base::id::NodeId;
 use rumormill::protocol::Protocol;
 use rumormill::protocol::message::{Request, Response};
-use tracing::{debug, error, info, warn};
+use tracing::{debug, error, warn};
 
 use crate::daemon::peers::address_book::AddressBook;
 use crate::daemon::peers::bans::BAN;

@@ -38,7 +38,15 @@ impl Inspector<'_> {
             && self.sync.fetch.is_none()
             && self.reports.moved.elapsed()
                 < self.throttle.usual_rest(4 * self.sync.layout.dim()).max(USUAL_WAIT);
-        self.waits_for().filter(|_| !is_usual)
+        // The protocol's own words are about heights and views.
+        let plain = |reason: String| match self.protocol.training().stalled() == Some(&reason) {
+            true => {
+                "the members have not agreed on a round yet; `rumormill status` has the details"
+                    .into()
+            }
+            false => reason,
+        };
+        self.waits_for().filter(|_| !is_usual).map(plain)
     }
 
     /// What the node waits for, if it cannot go on.

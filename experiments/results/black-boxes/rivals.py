@@ -1,6 +1,6 @@
 """Minimizes a task with rumormill, pycma or the ARS of sb3-contrib, and prints the reward for five seeds.
 
-python compare.py cartpole|swimmer|rosenbrock rumormill|cma|ars [NAME=NUMBER ...]
+python rivals.py cartpole|swimmer|rosenbrock rumormill|cma|ars [NAME=NUMBER ...]
 
 The pairs are keywords of `rumormill.minimize`. ARS has its package's defaults, and no normalized observations.
 """
@@ -32,6 +32,23 @@ class Episode:
         return -total
 
 
+class Swim(Episode):
+    """The same episode of Swimmer without gymnasium's wrappers, which take most of its time."""
+
+    def __call__(self, weights: Any, seed: int) -> float:
+        import mujoco
+
+        self.env = self.env or gymnasium.make(self.name).unwrapped
+        self.env.reset(seed=seed)
+        data, cost = self.env.data, 0.0
+        first = data.qpos[0]
+        for _ in range(1000):
+            data.ctrl = action = (weights @ np.concatenate([data.qpos[2:], data.qvel])).clip(-1, 1)
+            mujoco.mj_step(self.env.model, data, self.env.frame_skip)
+            cost += 1e-4 * action @ action
+        return float(cost - (data.qpos[0] - first) / self.env.dt)
+
+
 def rosenbrock(x: Any, seed: int, noise: float = 0.1) -> float:
     """No seed repeats its noise."""
     return float(np.sum(100 * (x[1:] - x[:-1] ** 2) ** 2 + (1 - x[:-1]) ** 2)) + np.random.default_rng().normal(0, noise)
@@ -40,7 +57,7 @@ def rosenbrock(x: Any, seed: int, noise: float = 0.1) -> float:
 # The function, the first parameters, sigma, and the calls.
 TASKS: dict[str, tuple[Any, Any, float, int]] = {
     "cartpole": (Episode("CartPole-v1"), 0.3 * np.random.default_rng(1).normal(size=(1, 4)), 0.1, 1500),
-    "swimmer": (Episode("Swimmer-v5"), np.zeros((2, 8)), 0.1, 2000),
+    "swimmer": (Swim("Swimmer-v5"), np.zeros((2, 8)), 0.1, 1000),
     "rosenbrock": (rosenbrock, np.zeros(100), 0.02, 30_000),
 }
 
@@ -80,7 +97,7 @@ def main() -> None:
     f, x0, sigma, evaluations = TASKS[sys.argv[1]]
     flags: dict[str, Any] = {"sigma": sigma, "evaluations": evaluations}
     flags |= {name: float(value) if "." in value else int(value) for name, value in (own.split("=") for own in sys.argv[3:])}
-    for seed in range(1, 6):
+    for seed in range(101, 106):
         if sys.argv[2] == "rumormill":
             x = rumormill.minimize(f, x0, seed=seed, no_page=True, **flags).x
         else:

@@ -1,4 +1,4 @@
-"""Draws curves.svg from simulated runs: python plot.py RUMORMILL-LAB"""
+"""Draws curves.svg from simulated runs: python draw.py RUMORMILL-LAB"""
 
 import subprocess
 import sys
@@ -11,9 +11,10 @@ plt.rcParams["svg.fonttype"] = "none"
 figure, axes = plt.subplots(figsize=(7, 3.2), layout="constrained")
 times = np.geomspace(10, 6000, 80)
 for members in (16, 4, 1):
-    words = [sys.argv[1], "black-box", "game", f"--members={members}", "--evaluations=60000", "--from=101", "--curves"]
-    rows = np.loadtxt(subprocess.check_output(words, text=True).splitlines(), delimiter=",", skiprows=1)
-    runs = [np.interp(times, *rows[rows[:, 0] == seed, 1:].T, right=np.nan) for seed in np.unique(rows[:, 0])]
+    words = [sys.argv[1], "black-box", "game", f"--members={members}", "--evaluations=60000", "--from=101", "--seeds=15"]
+    rows = np.loadtxt(subprocess.check_output([*words, "--curves"], text=True).splitlines(), delimiter=",", skiprows=1)
+    seeds = [rows[rows[:, 0] == seed] for seed in np.unique(rows[:, 0])]
+    runs = [np.interp(times, own[:, 1], own[:, 2], right=np.nan) for own in seeds]
     axes.semilogx(times, 100 * np.median(runs, axis=0), label=f"{members} member{'s' * (members > 1)}")
 axes.set(xlabel="seconds (simulated; a game takes 0.1 s)", ylabel="games won, % (at most 50)")
 axes.legend(frameon=False)
