@@ -59,6 +59,14 @@ pub fn parameters(bytes: &[u8]) -> Result<Vec<Parameter>, String> {
         let is_word =
             |cell: &str| cell.starts_with(char::is_alphabetic) && cell.parse::<f64>().is_err();
         if index == 0 && is_word(value) && sigma.is_none_or(is_word) {
+            let is_other = |cell: &str, names: &[&str]| {
+                names.iter().any(|name| cell.eq_ignore_ascii_case(name))
+            };
+            if is_other(value, &["sigma", "min"])
+                || sigma.is_some_and(|cell| is_other(cell, &["value", "min", "max"]))
+            {
+                return Err(wrong(format!("names other columns; {FORM}")));
+            }
             continue;
         }
         if name.parse::<f64>().is_ok_and(f64::is_finite) || name.is_empty() {
@@ -108,6 +116,7 @@ mod tests {
             ("a,1\na,2\n", "line 2: \"a\" has two rows"),
             ("a,1,0,9,2,0.002\n", "line 1: has 6 cells"),
             ("1,2\n3,4\n", "line 1: does not begin with a name"),
+            ("name,sigma,value\na,1,2\n", "line 1: names other columns"),
             ("name,value\n", "has no parameter"),
         ] {
             assert!(read(text).unwrap_err().starts_with(expected), "{:?}", read(text));

@@ -156,7 +156,7 @@ fn a_damaged_checkpoint_is_said_and_costs_nothing_but_time() {
 }
 
 /// Part of the message of a node that begins with the voters' model.
-const BEGINS: &str = "is the one that the voters name";
+const BEGINS: &str = "fetched the run's newest model";
 
 /// Runs a late node in folder `name`, which fetches from `peers`, and waits for its end.
 fn late(folder: &Path, name: &str, peers: &[String], source: &str) -> Ended {

@@ -1,4 +1,5 @@
 import os
+import signal
 
 import pytest
 from friends import Person
@@ -7,6 +8,8 @@ from friends import Person
 os.environ["HF_HUB_OFFLINE"] = "1"
 # No test may contact the public network.
 os.environ["RUMORMILL_BOOTSTRAP"] = "/ip4/127.0.0.1/tcp/1/p2p/12D3KooWGzxzKZYveHXtpG6AsrUJBcWxHBFS2HsEoGTxrMLvKXtf"
+# A shell's background job ignores Ctrl-C, and all scripts of the tests would inherit that.
+signal.signal(signal.SIGINT, signal.default_int_handler)
 
 
 @pytest.fixture(autouse=True)

@@ -51,8 +51,8 @@ def test_a_run_says_who_takes_part_and_how_long_it_lasts_and_little_else(person)
     assert re.search(r"step \d+ of 2000, .* \d+ (min|s) left", join.line(" left, "))
     Path("told").touch()
     for said in share.end(), join.end():
-        assert not re.search("height|digest|fragment|MoNNA|listening", said), said
-        assert said.count(" INFO ") <= 12, said
+        assert not re.search("height|digest|fragment|MoNNA", said), said
+        assert said.count(" INFO ") <= 14, said
 
 
 def test_a_friend_whose_script_is_killed_is_told_so_and_gets_its_vote_back(person):
@@ -117,7 +117,7 @@ def test_a_friend_without_a_vote_ends_with_the_member_that_decides_alone(person)
     begun = str(Path("begun").absolute())
     anna = with_script(person, "anna", STEPS="2400", EACH_STEP=f"os.path.exists({begun!r}) or time.sleep(0.05)")
     ben = with_script(person, "ben", STEPS="2400", EACH_STEP=f"step < 8 or open({begun!r}, 'w'); time.sleep(0.1)")
-    share = anna.node(f"share --log debug --members 1 --up-limit 10kB/s {TRAIN}")
+    share = anna.node(f"share --members 1 --up-limit 10kB/s {TRAIN}")
     address = re.search(r"/ip4/\S+", share.line("listening on"))[0]
     join = ben.node(f"join {address} {TRAIN}")
     share.end()

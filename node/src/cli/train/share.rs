@@ -69,7 +69,7 @@ pub(crate) struct ShareArgs {
     pub include: Vec<PathBuf>,
     /// Meet friends in other homes through relays of the public IPFS network. Strangers there learn this machine's addresses and its
     /// peer id. The data directory keeps the choice; =false takes it back
-    #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true", conflicts_with = "only_peers")]
+    #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true", hide_possible_values = true, conflicts_with = "only_peers")]
     pub public_relays: Option<bool>,
     /// Begin a new run from the last model of this one. The friends' tickets still count
     #[arg(long)]

@@ -120,7 +120,7 @@ impl Reports {
         if self.history.as_ref().is_none_or(|history| !history.points.is_empty()) {
             self.speed.note(protocol.stats().running.as_secs_f64(), done);
         }
-        self.tell_addresses(protocol, network, disk);
+        self.tell_addresses(network, disk);
         let progress = ProgressUpdate {
             round: protocol.training().round().0,
 
@@ -132,19 +132,13 @@ impl Reports {
         self.progress.send_replace(progress);
     }
 
-    /// Tells the user the best address of this node, whenever its reach changes. A script's output needs the room.
-    fn tell_addresses(
-        &mut self,
-        protocol: &Protocol,
-        network: &Network,
-        disk: &mut Disk<DiskResult>,
-    ) {
+    /// Tells the user the best address of this node, whenever its reach changes.
+    fn tell_addresses(&mut self, network: &Network, disk: &mut Disk<DiskResult>) {
         let addresses = network.addresses();
         if addresses == self.addresses {
             return;
         }
-        let is_news = addresses.first().map(reach) != self.addresses.first().map(reach)
-            && !protocol.manifest().has_scripts();
+        let is_news = addresses.first().map(reach) != self.addresses.first().map(reach);
         for (rank, address) in addresses.iter().enumerate() {
             if rank == 0 && is_news {
                 info!("listening on {address} ({})", reach(address));

@@ -126,8 +126,10 @@ impl Network {
     fn on_behaviour_event(&mut self, event: BehaviourEvent) {
         match event {
             BehaviourEvent::Exchange(event) => {
-                if matches!(event, NetworkEvent::Connected { .. }) {
-                    self.end_meetings(Instant::now());
+                match event {
+                    NetworkEvent::Connected { .. } => self.end_meetings(Instant::now()),
+                    NetworkEvent::Disconnected { .. } => self.ask_where_seen(),
+                    _ => {}
                 }
                 self.events.push_back(event);
             }

@@ -1,5 +1,6 @@
 //! Meetings: connections through a borrowed relay, which last until a direct one is there.
 
+use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
 use libp2p::multiaddr::Protocol;
@@ -9,12 +10,15 @@ use libp2p::swarm::{ConnectionId, FromSwarm, NetworkBehaviour};
 use libp2p::{Multiaddr, PeerId};
 
 use super::Network;
-use crate::net::address::{Reach, ip_of, is_relayed, reach};
+use crate::net::address::{Reach, ip_of, is_relayed, port_of, reach};
 use crate::net::event::NetworkEvent;
 use crate::net::redial::DialTarget;
 
 /// A meeting is given up after this time. Nearly all holes are punched by the first attempt, which lasts 10 s.
 const MEETING_TIME: Duration = Duration::from_secs(12);
+
+/// The number of servers that are asked where they see this node.
+const WITNESSES: usize = 2;
 
 /// The state of a connection through a borrowed relay.
 pub(super) struct Meeting {
@@ -51,6 +55,9 @@ impl Network {
                 self.swarm.close_connection(*id);
                 failed.extend((!is_linked && meeting.is_with_node).then_some(connection.peer));
             }
+        }
+        if !failed.is_empty() {
+            self.ask_where_seen();
         }
         for peer in failed {
             let retry_in = self.redial.on_failed(&DialTarget::Peer(peer), now);
@@ -100,6 +107,26 @@ impl Network {
             if let Ok(listener) = self.swarm.listen_on(address) {
                 places.on_asked(relay, listener);
             }
+        }
+    }
+
+    /// Lets public servers say anew where they see this node over QUIC, since its router may have another address or port now.
+    ///
+    /// A QUIC connection moves along unnoticed, so only a new one shows that. TCP is no help then: the broken link blocks its pair of
+    /// ports for minutes.
+    pub(super) fn ask_where_seen(&mut self) {
+        let exchange = &self.swarm.behaviour().exchange;
+        let others =
+            self.connections.values().filter(|own| !own.relayed && !exchange.is_linked(&own.peer));
+        let servers = others.filter(|_| self.public.is_some()).filter_map(|own| {
+            let address = own.dialed.as_ref().filter(|address| reach(address) == Reach::Public)?;
+            let quic = Multiaddr::from(ip_of(address)?).with(Protocol::Udp(port_of(address)?));
+            Some((own.peer, quic.with(Protocol::QuicV1)))
+        });
+        for (server, address) in BTreeMap::from_iter(servers).into_iter().take(WITNESSES) {
+            let options = DialOpts::peer_id(server).condition(PeerCondition::Always);
+            // A network without UDP has only TCP.
+            let _ = self.swarm.dial(options.addresses(vec![address]).build());
         }
     }
 
