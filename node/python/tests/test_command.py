@@ -121,9 +121,7 @@ def test_a_slow_friend_is_named_and_has_a_small_share():
 
 def test_ctrl_c_reaches_the_scripts_once_and_their_exit_code_counts():
     catch = "try: print(flush=True) or time.sleep(60)\nexcept KeyboardInterrupt: time.sleep(1) or sys.exit(7)"
-    # A test that runs in the background inherits that the signal is ignored.
-    listen = "import signal; signal.signal(signal.SIGINT, signal.default_int_handler)"
-    process = start("local --no-page --nodes 1", *LOOP, "unused.pt", listen, catch)
+    process = start("local --no-page --nodes 1", *LOOP, "unused.pt", catch)
     process.stdout.readline()
     process.send_signal(signal.SIGINT)
     assert "Traceback" not in end(process, 7)[1]
