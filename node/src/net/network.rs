@@ -1,6 +1,6 @@
 //! The network: a libp2p swarm and the interface for its owner.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::num::{NonZeroU8, NonZeroUsize};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -69,7 +69,9 @@ pub struct Network {
     /// Whether it may, or must save its traffic.
     may_relay: bool,
     /// The connected peers that have had a reservation here. Every circuit leads to one of them.
-    relayed_for: std::collections::BTreeSet<PeerId>,
+    relayed_for: BTreeSet<PeerId>,
+    /// Connections that only ask a server where it sees this node.
+    witnesses: BTreeSet<ConnectionId>,
     bytes: Arc<ByteCounts>,
     handshakes_failed: u64,
 }
@@ -142,6 +144,7 @@ impl Network {
             is_relay: false,
             may_relay: true,
             relayed_for: Default::default(),
+            witnesses: BTreeSet::new(),
             bytes,
             handshakes_failed: 0,
             config,

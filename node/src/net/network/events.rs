@@ -66,7 +66,9 @@ impl Network {
                 self.on_connection(peer_id, connection_id, &endpoint);
             }
             SwarmEvent::ConnectionClosed { peer_id, connection_id, num_established, .. } => {
+                self.on_meeting_closed(connection_id, Instant::now());
                 self.connections.remove(&connection_id);
+                self.witnesses.remove(&connection_id);
                 if num_established == 0 {
                     self.redial.on_disconnected(peer_id, Instant::now());
                     self.relays.on_disconnected(&peer_id);
@@ -75,6 +77,7 @@ impl Network {
                 }
             }
             SwarmEvent::OutgoingConnectionError { connection_id, peer_id, error } => {
+                self.witnesses.remove(&connection_id);
                 if let (Some(peer), DialError::WrongPeerId { address, .. }) = (&peer_id, &error)
                     && let Some(kad) = self.swarm.behaviour_mut().kad.as_mut()
                 {
@@ -128,7 +131,9 @@ impl Network {
             BehaviourEvent::Exchange(event) => {
                 match event {
                     NetworkEvent::Connected { .. } => self.end_meetings(Instant::now()),
-                    NetworkEvent::Disconnected { .. } => self.ask_where_seen(),
+                    NetworkEvent::Disconnected {
+                        reason: exchange::DownReason::Lost(_), ..
+                    } => self.ask_where_seen(),
                     _ => {}
                 }
                 self.events.push_back(event);
@@ -302,6 +307,7 @@ impl Network {
         }
         if let (Some(address), false) = (&dialed, relayed) {
             self.on_called(peer, address, &info);
+            self.dismiss_witness(id);
         }
         // A peer's loopback addresses are useful only on the same machine.
         let near = is_loopback(&info.observed_addr) && !relayed;

@@ -65,6 +65,16 @@ impl Network {
         }
     }
 
+    /// Takes the end of a connection. Both ends give a meeting up at about the same time, so the peer may be first.
+    pub(super) fn on_meeting_closed(&mut self, id: ConnectionId, now: Instant) {
+        let meeting = self.connections.get_mut(&id).and_then(|own| own.meeting.as_mut());
+        let ends = meeting.and_then(|own| own.ends.as_mut());
+        if let Some(ends) = ends.filter(|ends| **ends < now + MEETING_TIME / 6) {
+            *ends = now;
+            self.end_meetings(now);
+        }
+    }
+
     /// Takes the addresses that a node has named in a meeting. It may be reached there without a hole, as in a VPN.
     pub(super) fn on_met(&mut self, id: ConnectionId, peer: PeerId, mut named: Vec<Multiaddr>) {
         let meeting = self.connections.get_mut(&id).and_then(|own| own.meeting.as_mut());
@@ -125,8 +135,18 @@ impl Network {
         });
         for (server, address) in BTreeMap::from_iter(servers).into_iter().take(WITNESSES) {
             let options = DialOpts::peer_id(server).condition(PeerCondition::Always);
-            // A network without UDP has only TCP.
-            let _ = self.swarm.dial(options.addresses(vec![address]).build());
+            let options = options.addresses(vec![address]).build();
+            let id = options.connection_id();
+            if self.swarm.dial(options).is_ok() {
+                self.witnesses.insert(id);
+            }
+        }
+    }
+
+    /// Closes a connection that was made only for that question. A relay would send calls over it, where no reservation takes them.
+    pub(super) fn dismiss_witness(&mut self, id: ConnectionId) {
+        if self.witnesses.remove(&id) {
+            self.swarm.close_connection(id);
         }
     }
 
