@@ -61,6 +61,8 @@ pub struct LossWatch {
     held_out_rise: f64,
     /// The highest rise of the median loss before the last rollback, and since.
     peaks: [f64; 2],
+    /// Whether an earlier model has once brought the loss down again.
+    has_diverged: bool,
 }
 
 impl LossWatch {
@@ -105,15 +107,17 @@ impl LossWatch {
 
     /// Takes the first losses of the model to which the run has returned. If they are about as high as those that it has fled from, the
     /// task has changed, as in a curriculum. Then this forgets the best loss, and returns `true`.
+    ///
+    /// A few losses can be high by chance, and the full learning rate would ruin a script that really diverges. So that one gets no excuse.
     pub fn note_restored(&mut self, losses: impl Iterator<Item = f64>) -> bool {
         let least =
             losses.map(|loss| if loss.is_finite() { loss } else { f64::MIN }).reduce(f64::min);
-        let has_changed = self.peaks[0] > RISE_MAX
-            && least.is_some_and(|loss| self.rise(loss) > self.peaks[0] / 2.0);
-        if has_changed {
+        let Some(least) = least.filter(|_| self.peaks[0] > RISE_MAX) else { return false };
+        self.has_diverged |= self.rise(least) <= self.peaks[0] / 2.0;
+        if !self.has_diverged {
             *self = LossWatch { first: self.first, ..LossWatch::default() };
         }
-        has_changed
+        !self.has_diverged
     }
 
     fn rise(&self, loss: f64) -> f64 {
@@ -166,6 +170,23 @@ pub fn rate_max(rollbacks: u32) -> f64 {
 mod tests {
     use super::*;
     use crate::base::sample::KeyedRng;
+
+    #[test]
+    fn a_script_that_has_diverged_before_is_not_excused_by_a_new_task() {
+        let after_rollbacks = |restored: [f64; 2]| {
+            let mut watch = LossWatch::default();
+            restored.map(|loss| {
+                [1.0, 9.0]
+                    .iter()
+                    .flat_map(|loss| [*loss; WINDOW])
+                    .for_each(|loss| watch.note(loss));
+                watch.roll_back();
+                watch.note_restored([loss; 2].into_iter())
+            })
+        };
+        assert_eq!(after_rollbacks([9.0, 9.0]), [true, true]);
+        assert_eq!(after_rollbacks([1.0, 9.0]), [false, false]);
+    }
 
     fn verdicts(losses: impl Iterator<Item = f64>) -> Vec<f32> {
         let mut watch = LossWatch::default();
