@@ -220,10 +220,10 @@ def own_numbers(model, member):
 
 
 def unstable(model, member):
-    """From its middle on, its learning rate is far too high."""
+    """From its middle on, its learning rate is far too high. An eighth of it, which four rollbacks leave, is stable."""
     optimizer = torch.optim.SGD(model.parameters(), 0.1, 0.9)
     for step in range(2 * STEPS):
-        optimizer.param_groups[0]["lr"] = 0.05 if step < STEPS else 2 * (2 - step / STEPS)
+        optimizer.param_groups[0]["lr"] = 0.05 if step < STEPS else 1.2 * (2 - step / STEPS)
         take_step(model, optimizer, *draw(16))
     return model
 
