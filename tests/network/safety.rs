@@ -107,7 +107,7 @@ fn a_run_by_invitation_gives_strangers_nothing_and_its_members_find_each_other()
     );
     let ticket = creator.first_line().trim().strip_prefix("rumormill join ").unwrap().to_owned();
     creator.wait_for("nodes without the ticket learn nothing");
-    assert!(creator.said("cannot outvote a lying member yet"), "{}", creator.log());
+    assert!(creator.said("only once four members train"), "{}", creator.log());
 
     let peer = address(&creator);
     let refused = start("join", &path("stranger"), &[&peer]).end();

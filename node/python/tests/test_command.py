@@ -192,7 +192,7 @@ def test_a_friend_with_another_model_is_refused_and_a_killed_one_comes_back():
 
 
 def test_the_run_goes_on_when_its_maker_ends_early():
-    maker = start(f"share {NODE} --data-dir a", *LOOP, "a.pt", "step == 22 and sys.exit()")
+    maker = start(f"share {NODE} --log debug --data-dir a", *LOOP, "a.pt", "step == 22 and sys.exit()")
     try:
         join = f"{maker.stdout.readline().removeprefix('rumormill')} {NODE} --data-dir b --json"
         # The friend must not end before the maker does.

@@ -164,6 +164,13 @@ def test_a_program_may_answer_once_and_end(person, read):
     anna = person("anna").write(**{"once.py": program, "x.txt": "x 0"})
     anna.run(f"local --no-page --minimize x.txt --sigma 1 --evaluations 120 -- {sys.executable} -S once.py")
     assert abs(parameters(*anna.files("models/*/parameters.csv"))["x"] - 3) < 1
+    assert "a black box has no rows" in anna.run("eval", 1)
+    assert "only your function can use" in anna.run("predict --data x.txt", 1)
+
+
+def test_a_wrong_sigma_is_refused_although_no_row_needs_it(person):
+    anna = person("anna").write(**{"pig.py": PIG, "pig.csv": PIG_TABLE})
+    assert "--sigma is -1, must be above 0" in anna.run("local --minimize pig.csv --sigma -1 -- python pig.py", 1)
 
 
 def test_page_and_metrics_have_the_value_and_the_calls_and_a_stopped_run_goes_on(person):

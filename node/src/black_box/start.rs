@@ -89,6 +89,9 @@ impl Start {
 
     /// The base model, and the sigma of each parameter. `usual` is that of parameters without their own.
     pub fn base(&self, usual: Option<f64>) -> Result<(State, Vec<f64>)> {
+        if let Some(usual) = usual {
+            ensure!(usual > 0.0 && usual.is_finite(), "--sigma is {usual}, must be above 0");
+        }
         let sigma = |(index, (own, value)): (usize, (&Option<f64>, &f64))| {
             let name = || self.name_of(index);
             let sigma = own.or(usual).with_context(|| {

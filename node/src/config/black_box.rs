@@ -98,7 +98,7 @@ impl RunArgs {
         let least = 100.max(32 * members as u64);
         refuse_if(
             evaluations.is_some_and(|calls| calls < least),
-            format!("--evaluations must be at least {least} for {members} members"),
+            format!("--evaluations must be at least {least} for a run of this size"),
         )?;
         let function =
             self.inputs.function(nodes, self.seconds)?.context("name a program after --")?;

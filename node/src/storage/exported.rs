@@ -6,6 +6,7 @@ use std::path::Path;
 use anyhow::{Context, Result, anyhow, bail, ensure};
 use ndarray::{Array1, Array2, Array3, ArrayD, ArrayView1, ArrayView4, Axis, Ix1, Ix2};
 use rumormill::data::{Features, TableHead};
+use rumormill::model::objective::{BLACK_BOX, SCRIPT};
 use safetensors::SafeTensors;
 use serde::de::DeserializeOwned;
 
@@ -67,8 +68,12 @@ impl Exported {
             );
         };
         ensure!(
-            !model.starts_with("program") && model != rumormill::model::objective::SCRIPT,
+            !model.starts_with("program") && model != SCRIPT,
             "is the model of a script or a program; load it there, in PyTorch with load_state_dict. `rumormill models` lists the others"
+        );
+        ensure!(
+            model != BLACK_BOX,
+            "has the parameters of a black box, which only your function can use. `rumormill models` lists the others"
         );
         let mut layers: Vec<(usize, Layer)> = Vec::new();
         for name in tensors.names() {

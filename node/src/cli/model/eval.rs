@@ -2,10 +2,10 @@
 
 use std::sync::Arc;
 
-use anyhow::{Context, Result, bail};
+use anyhow::{Context, Result, bail, ensure};
 use rumormill::data::Dataset;
 use rumormill::data::source::DataFormat;
-use rumormill::model::objective::{Evaluation, Objective, Scratch, Split};
+use rumormill::model::objective::{BLACK_BOX, Evaluation, Objective, Scratch, Split};
 use serde_json::json;
 
 use crate::cli::common::directory::home;
@@ -20,6 +20,8 @@ use crate::daemon::report::view::Measure;
 use crate::storage::file::newest;
 use crate::storage::log::LOG_NAME;
 use crate::storage::models::{self, HeldOut, KeptModel, MODEL};
+
+const NO_ROWS: &str = "a black box has no rows to measure on; `rumormill models` shows the value at which its run ended";
 
 /// Measure the model on held-out rows, or on other data of the same form
 #[derive(Clone, Debug, clap::Args)]
@@ -47,6 +49,7 @@ pub(crate) struct EvalArgs {
 /// Runs `rumormill eval`.
 pub(crate) fn run(args: &EvalArgs) -> Result<u8> {
     if let Some(kept) = kept_model(args)? {
+        ensure!(kept.about.model != BLACK_BOX, NO_ROWS);
         let held_out = kept.about.held_out.as_ref().with_context(|| {
             format!("{:?} is no model of a local run; name its node's --data-dir, or use `rumormill predict`", kept.name())
         })?;
@@ -54,6 +57,7 @@ pub(crate) fn run(args: &EvalArgs) -> Result<u8> {
         return report(args.json, &held_out.object, &held_out.text);
     }
     let (mut file, mut prepared, id, state) = model(&args.source)?;
+    ensure!(!file.run.is_black_box(), NO_ROWS);
     if args.program.is_some() {
         file.node.inputs.program.clone_from(&args.program);
         prepared = file.prepare()?;
@@ -113,7 +117,9 @@ fn kept_model(args: &EvalArgs) -> Result<Option<KeptModel>> {
     }
     let changed = |file: std::path::PathBuf| file.metadata().and_then(|file| file.modified()).ok();
     let node = fitting()?.first().and_then(|node| changed(newest(node).join(LOG_NAME)));
-    let last = models::kept(&home()?).into_iter().find(|kept| kept.about.held_out.is_some());
+    let is_meant =
+        |kept: &KeptModel| kept.about.held_out.is_some() || kept.about.model == BLACK_BOX;
+    let last = models::kept(&home()?).into_iter().find(is_meant);
     Ok(last.filter(|kept| changed(kept.path.join(MODEL)) > node))
 }
 

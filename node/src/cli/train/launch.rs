@@ -436,10 +436,11 @@ fn finish(args: &Options, model: &str, directory: &Path, outcome: &NodeEnd) -> R
         );
     } else if outcome.ending == Ending::Certified {
         crate::console::print(&format!(
-            "finished: {} rounds, {} members, model {}\n{}{}, \
+            "finished: {} rounds, {} member{}, model {}\n{}{}, \
              {} {} here\n",
             status.round,
             status.members,
+            if status.members == 1 { "" } else { "s" },
             line.state_hash.as_deref().unwrap_or_default(),
             measure.rows(),
             measure.quality(line.accuracy, line.loss),

@@ -63,7 +63,7 @@ impl fmt::Display for Defense {
             _ if by.is_empty() => {
                 f.write_str("takes the plain mean of all updates, so no member may lie")
             }
-            0 => f.write_str("cannot outvote a lying member yet; that takes four members"),
+            0 => f.write_str("withstands a lying member only once four members train"),
             1 => write!(f, "withstands 1 lying member, by {by}"),
             _ => write!(f, "withstands {updates} lying members, by {by}"),
         }?;
@@ -92,7 +92,7 @@ mod tests {
             ..Manifest::template()
         };
         let text = |run: &Manifest, voters, working| Defense::new(run, voters, working).to_string();
-        assert!(text(&run, 1, 2).ends_with("a lying member yet; that takes four members"));
+        assert!(text(&run, 1, 2).ends_with("a lying member only once four members train"));
         assert_eq!(
             text(&run, 4, 7),
             "withstands 2 lying members, by MoNNA and audits; of those that decide, 1 may lie"

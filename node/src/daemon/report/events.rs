@@ -65,7 +65,7 @@ impl Reports {
                 debug!(height = height.0, view, records, %digest, "certified");
             }
             Event::Removed(member) => info!("the run's creator has removed {}", names.of(member).unwrap_or_else(|| name_of(member))),
-            Event::Left => info!("this node has given up its vote"),
+            Event::Left => debug!("this node has given up its vote"),
             Event::Elected { voters } => debug!(votes = voters.len(), "the voters have changed"),
             Event::Differs { peer, height } => {
                 let round = height.0 * u64::from(protocol.manifest().rounds_per_height);

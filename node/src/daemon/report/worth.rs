@@ -2,7 +2,7 @@
 //!
 //! `node/docs/guides/will-it-pay.md` has the formula, and links to the runs to which it was fitted.
 
-use rumormill::base::id::Round;
+use rumormill::base::id::{Origin, Round};
 use rumormill::protocol::Protocol;
 use rumormill::run::credit::Credit;
 use rumormill::sparse::settings::ENDLESS_STEPS;
@@ -21,6 +21,14 @@ const ROUNDS: u64 = 16;
 
 /// The user is told again if an estimate differs from the last one by this factor.
 const CHANGE: f64 = 1.25;
+
+/// The members on duty, but for any that are left out.
+fn counting(protocol: &Protocol) -> Option<Vec<Origin>> {
+    let state = protocol.state();
+    let mut members = state.on_duty(protocol.manifest())?;
+    members.retain(|own| state.attendance_of(*own).lasting().is_none());
+    Some(members)
+}
 
 /// What a run's worth depends on.
 #[derive(Clone, Copy, Debug)]
@@ -49,8 +57,8 @@ impl Factors {
         let parameters = (sparse.parameters() - u64::from(plan.fragment.frozen)) as f64;
         let sending_s = f64::from(plan.timing.byte_s) * parameters;
         let known = protocol.weights(Round(state.certified() - 1))?.trust;
-        let on_duty = state.on_duty(manifest)?.into_iter();
-        let mut trust = Vec::from_iter(on_duty.filter_map(|own| known.get(own.index()).copied()));
+        let members = counting(protocol)?.into_iter();
+        let mut trust = Vec::from_iter(members.filter_map(|own| known.get(own.index()).copied()));
         trust.sort_by(f64::total_cmp);
         Some(Factors {
             machines: gains.sum::<u64>() as f64 / most as f64,
@@ -88,7 +96,7 @@ impl Factors {
 /// What is being measured.
 #[derive(Default)]
 pub(super) struct Estimate {
-    /// The number of members on duty, the height at which that has changed, and the credits then.
+    /// The number of members that count, the height at which that has changed, and the credits then.
     members: usize,
     since: u64,
     credits: Vec<Credit>,
@@ -103,7 +111,7 @@ impl Estimate {
     pub(super) fn news(&mut self, protocol: &Protocol) -> Option<String> {
         let (manifest, state) = (protocol.manifest(), protocol.state());
         manifest.sparse.as_ref().filter(|own| own.overlap && manifest.has_scripts())?;
-        let members = state.on_duty(manifest)?.len();
+        let members = counting(protocol)?.len();
         if self.members != members {
             let (since, credits) = (state.certified(), state.credits(manifest));
             *self = Estimate { members, since, credits, rounds: ROUNDS, told: None };

@@ -543,7 +543,9 @@ impl Summary {
                 self.measure.text(self.accuracy.mean)
             );
         }
-        let agreement = if self.agreement.identical == Some(true) {
+        let agreement = if self.agreement.identical == Some(true) && self.honest == 1 {
+            "IDENTICAL: the only honest node holds the agreed model".to_owned()
+        } else if self.agreement.identical == Some(true) {
             format!("IDENTICAL: all {} honest nodes hold the same model bit for bit", self.honest)
         } else {
             let missing =

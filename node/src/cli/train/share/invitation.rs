@@ -107,7 +107,7 @@ async fn tell(mut handle: Handle, invitation: Invitation) -> Result<()> {
         if let Some((_, founders @ 3..)) = status_report.gathering {
             say!("The first {founders} nodes will decide together which updates count.");
         }
-        say!("The run now {}.", status_report.status.defense);
+        say!("The run {}.", status_report.status.defense);
     }
     say!("{exposed}\n");
     Ok(())
