@@ -20,15 +20,17 @@ RUNS = {
     "spsa": "--method spsa --model softmax --rounds 120",
     "sparse": "--method sparse --rounds 150",
     "own rows": "--shards own --data 0.csv",
+    "black box": "--minimize pig.csv --evaluations 8000",
 }
 
 
-def start(command, member, *words):
+def start(command, member, script, *words):
     own = ["--json", "--listen", "127.0.0.1:0", "--data-dir", str(member), "--no-page", "--timeout", "900"]
-    with open(f"{member}.log", "w") as log:
-        return subprocess.Popen(
-            [*command, *words, *own], stdin=subprocess.DEVNULL, stdout=subprocess.PIPE, stderr=log, text=True
-        )
+    # Under Wine 8, Python cannot write to a file that Linux has opened.
+    log = subprocess.Popen(["tee", f"{member}.log"], stdin=subprocess.PIPE, stdout=subprocess.DEVNULL)
+    with log.stdin:
+        pipes = {"stdin": subprocess.DEVNULL, "stdout": subprocess.PIPE, "stderr": log.stdin}
+        return subprocess.Popen([*command, *words, *own, *script], **pipes, text=True)
 
 
 for number, (name, flags) in enumerate(RUNS.items()):
@@ -41,11 +43,12 @@ for number, (name, flags) in enumerate(RUNS.items()):
         Path(f"{member}.csv").write_text("\n".join([head, *lines[member::MEMBERS]]))
     # An emulated processor is ten times slower. MoNNA would leave out its stale records, whatever their bits are.
     pace = ["--gradient-rate", "3"] if name == "sparse" else []
-    nodes = [start(commands[0], 0, "share", "--members", str(MEMBERS), "--no-stay", *pace, *flags.split())]
+    script = ["--", "python", "pig.py"] if name == "black box" else []
+    nodes = [start(commands[0], 0, script, "share", "--members", str(MEMBERS), "--no-stay", *pace, *flags.split())]
     ticket = nodes[0].stdout.readline().split()[2]
     for member in range(1, MEMBERS):
         rows = ["--data", f"{member}.csv"] if "own" in flags else []
-        nodes.append(start(commands[member], member, "join", ticket, *pace, *rows))
+        nodes.append(start(commands[member], member, script, "join", ticket, *pace, *rows))
     outputs = [node.communicate()[0] for node in nodes]
     assert all(node.returncode == 0 for node in nodes), f"{name} has failed; the logs are in {folder}"
     ends = [json.loads(output.splitlines()[-1]) for output in outputs]

@@ -1,7 +1,7 @@
 """Members train the GPT example by the clock, each on a host of its own: python race.py TOOL TEXT
 
 TOOL is alone, torchft, or the path of a rumormill program. Each step is padded to a fixed time, as
-if a GPU took it. So a few cores serve all members.
+if a GPU took it. So a few cores serve all members. It needs root and `ping`.
 """
 
 import argparse
