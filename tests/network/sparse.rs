@@ -39,6 +39,21 @@ fn a_built_in_model_learns_more_with_orthogonalized_steps_and_a_run_keeps_that_s
 }
 
 #[test]
+fn a_table_of_numbers_keeps_its_optimizers_steps() {
+    let home = Home::new();
+    let row = |row: u32| (0..40).map(move |column| format!("{}.5,", (row * (column + 3)) % 17));
+    let rows = (0..200).map(|number| format!("{}{}\n", String::from_iter(row(number)), number % 2));
+    std::fs::write(home.path("table.csv"), String::from_iter(rows)).unwrap();
+    let orthogonalizes = |data: &str, run: &str| {
+        let line =
+            format!("init --model mlp:64,64 --method sparse --members 2 --data {data} --out {run}");
+        let ended = home.run(&line, 0);
+        (ended.stdout + &ended.stderr).contains("they orthogonalize")
+    };
+    assert!(!orthogonalizes("table.csv", "table.toml") && orthogonalizes("digits", "images.toml"));
+}
+
+#[test]
 fn the_model_and_the_flags_choose_the_method() {
     let home = Home::new();
     for (flags, method) in [

@@ -2,6 +2,7 @@
 
 use anyhow::{Result, bail};
 use rumormill::aggregation::Rule;
+use rumormill::data::Features;
 use rumormill::data::schema::Schema;
 use rumormill::model::cross_validation::WIDE;
 use rumormill::model::objective::ModelSpec;
@@ -93,6 +94,7 @@ impl RunArgs {
         manifest: Manifest,
         spec: &ModelSpec,
         task: &TrainingTask,
+        features: &Features,
     ) -> Result<Manifest> {
         let layout = task.base.layout();
         let rate = match (self.step, spec) {
@@ -116,11 +118,13 @@ impl RunArgs {
         let fitting = u16::try_from(ROUND_ROWS_MAX / manifest.batch.max(1)).unwrap_or(u16::MAX);
         let local_steps_max = sparse.local_steps_max.min(fitting).max(sparse.local_steps);
         let multiplications = task.objective()?.step_multiplications(manifest.batch);
+        // Orthogonalizing lengthens the steps along weak directions. In a table of numbers, these are often columns of mere noise.
+        let is_table = matches!(features, Features::F32(_)) && *spec != ModelSpec::Cnn;
         let sparse = Sparse {
             local_steps_max,
             monna: self.selection != Some(Rule::Mean),
             overlap: !self.no_overlap,
-            orthogonalize: !self.no_orthogonalize
+            orthogonalize: !(self.no_orthogonalize || is_table)
                 && Orthogonalizer::new(layout, multiplications).is_some(),
             ..sparse
         };

@@ -102,7 +102,8 @@ impl RunArgs {
         let trial_score = trial_score.filter(|_| !is_short && choice != GradientChoice::Probe);
         let mut run = Prepared { trial_score, ..Prepared::new(manifest, loaded, self.shards) };
         if method == MethodKind::Sparse {
-            run.manifest = self.with_sparse(run.manifest, &run.spec, &run.task)?;
+            run.manifest =
+                self.with_sparse(run.manifest, &run.spec, &run.task, &run.dataset.train.features)?;
             if is_for_sites {
                 method::for_sites(&mut run.manifest);
             }
