@@ -220,7 +220,7 @@ fn two_homes(network: &Network, ends_relay: bool) {
     let second = network.start("b", &[&["join", ticket, "--data-dir", &b][..], &common].concat());
     second.wait_for("connected peer");
     println!("connected {:.1} s after `join`", joined.elapsed().as_secs_f64());
-    let is_direct = |line: &str| line.contains("connected peer") && !line.contains("p2p-circuit");
+    let is_direct = |line: &str| line.contains(" connected peer") && !line.contains("p2p-circuit");
     if ends_relay {
         wait_until("the link is direct", || second.log().lines().any(is_direct));
         println!("direct after {:.1} s", joined.elapsed().as_secs_f64());

@@ -294,6 +294,9 @@ impl Behaviour {
     }
 
     /// Makes the best connection to the peer its link, and closes redundant connections.
+    ///
+    /// Only those count on which the peer has spoken. Hole punching can leave one that the other end has dropped, and a relay's
+    /// connections have other uses, such as a reservation.
     fn settle(&mut self, id: PeerId) {
         let Some(peer) = self.peers.get_mut(&id) else { return };
         if peer.connections.is_empty() {
@@ -304,17 +307,15 @@ impl Behaviour {
         let best = peer
             .connections
             .iter()
-            .filter(|connection| connection.closing.is_none())
+            .filter(|connection| connection.opened && connection.closing.is_none())
             .reduce(|best, next| {
                 if next.ranking.replaces(&best.ranking, local_is_smaller) { next } else { best }
             })
             .map(|connection| (connection.id, connection.ranking));
         let Some((best, ranking)) = best else { return };
         let mut events = Vec::new();
-        // A relay exchanges no frames. Its connections have other uses, such as a reservation.
-        let exchanges = peer.connections.iter().any(|connection| connection.opened);
         for connection in &mut peer.connections {
-            let redundant = exchanges
+            let redundant = connection.opened
                 && connection.id != best
                 && connection.closing.is_none()
                 && connection.ranking.may_be_closed_here(&ranking);
@@ -330,7 +331,7 @@ impl Behaviour {
         }
         let connection = peer.connections.iter().find(|connection| connection.id == best);
         let connection = connection.expect("best was taken from these");
-        if peer.link.is_none() && connection.opened && connection.closing.is_none() {
+        if peer.link.is_none() && connection.closing.is_none() {
             peer.link = Some(best);
             let address = connection.address.clone();
             events.push(ToSwarm::GenerateEvent(NetworkEvent::Connected { peer: id, address }));
