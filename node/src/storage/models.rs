@@ -7,15 +7,16 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use anyhow::{Context, Result, bail};
+use rumormill::model::objective::BLACK_BOX;
 use serde::{Deserialize, Serialize};
 
 use crate::storage::file::write_atomically;
 use crate::storage::identity::{DirectoryLock, LOCK_FILE_NAME, LockError};
 
-/// Number of runs that are kept.
+/// Number of trained models that are kept. As many results of black boxes are kept beside them.
 const RUNS_MAX: usize = 100;
 
-/// What their files may need together, in bytes. The newest run always stays.
+/// What the files of each kind may need together, in bytes. The newest run always stays.
 const BYTES_MAX: u64 = 2 << 30;
 
 /// Maximum time for which another program's start is awaited.
@@ -241,10 +242,19 @@ fn remove_killed(all: &Path) {
     folders.filter(is_dead).for_each(|path| drop(std::fs::remove_dir_all(path)));
 }
 
-/// Removes the oldest runs beyond the limits.
+/// Removes the oldest runs beyond the limits. Black boxes count apart, because a loop can minimize
+/// hundreds of them in minutes, and that must not delete a trained model.
 fn remove_old(all: &Path) {
+    let (black_boxes, trained) =
+        ended(all).into_iter().partition(|run| run.about.model == BLACK_BOX);
+    remove_beyond_limits(black_boxes);
+    remove_beyond_limits(trained);
+}
+
+/// Removes the last of these runs, which are ordered from the newest to the oldest.
+fn remove_beyond_limits(runs: Vec<KeptModel>) {
     let mut bytes = 0;
-    for (number, run) in ended(all).into_iter().enumerate() {
+    for (number, run) in runs.into_iter().enumerate() {
         bytes += run.bytes;
         let is_beyond = number >= RUNS_MAX || (number > 0 && bytes > BYTES_MAX);
         // A node that goes on holds the lock.
@@ -291,9 +301,13 @@ mod tests {
     use super::*;
 
     fn ended_run(home: &Path, data: &str) -> String {
+        ended_run_of(home, data, "softmax")
+    }
+
+    fn ended_run_of(home: &Path, data: &str, model: &str) -> String {
         let run = RunFolder::new(home, data).unwrap();
         std::fs::write(run.path.join(MODEL), "model").unwrap();
-        run.finish(About { data: data.into(), ..About::default() }).unwrap();
+        run.finish(About { data: data.into(), model: model.into(), ..About::default() }).unwrap();
         run.name()
     }
 
@@ -312,6 +326,20 @@ mod tests {
         remove(&["my-table"]).unwrap();
         assert!(remove(&["my-table"]).is_err());
         assert_eq!(kept(home).len(), 2);
+    }
+
+    #[test]
+    fn black_boxes_push_out_only_black_boxes() {
+        let home = tempfile::tempdir().unwrap();
+        let home = home.path();
+        let trained = ended_run(home, "digits");
+        let oldest_box = ended_run_of(home, "oldest", BLACK_BOX);
+        for _ in 0..RUNS_MAX {
+            ended_run_of(home, "function", BLACK_BOX);
+        }
+        let names = Vec::from_iter(kept(home).iter().map(KeptModel::name));
+        assert_eq!(names.len(), RUNS_MAX + 1);
+        assert!(names.contains(&trained) && !names.contains(&oldest_box), "{names:?}");
     }
 
     #[test]

@@ -11,7 +11,8 @@ use crate::console::model_name;
 use crate::storage::models::{KeptModel, MODEL, kept, remove};
 
 /// List the models of earlier runs, the newest first, or remove some. `rumormill predict --model NAME` uses one. The last
-/// 100 are kept, if they need less than 2 GB
+/// 100 are kept, if they need less than 2 GB. Results of black boxes have the same limits, and
+/// count separately
 #[derive(Clone, Debug, clap::Args)]
 pub(crate) struct ModelsArgs {
     #[command(subcommand)]

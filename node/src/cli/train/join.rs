@@ -145,29 +145,33 @@ pub(crate) fn run(args: &JoinArgs) -> Result<u8> {
 }
 
 fn join(args: &JoinArgs) -> Result<u8> {
+    // A node that has joined before needs no ticket, because its data directory has it.
+    let joined_directory =
+        args.options.data_dir.as_ref().filter(|directory| directory.join("run.toml").exists());
     // Scripts that call this program may put `--` before the ticket.
     let after = JoinArgs { ticket: args.settings.inputs.script.clone(), ..args.clone() };
     if args.ticket.is_empty() && !after.ticket.is_empty() {
+        if after.target().is_ok() {
+            let mut args = after;
+            args.settings.inputs.script.clear();
+            return join(&args);
+        }
         refuse_if(
-            after.target().is_err(),
+            joined_directory.is_none(),
             "name a ticket before --, as in `rumormill join TICKET -- python train.py`",
         )?;
-        let mut args = after;
-        args.settings.inputs.script.clear();
-        return join(&args);
     }
     check_new_folder(args.options.export.as_deref())?;
-    let mut destination = match (args.target()?, &args.options.data_dir) {
+    let mut destination = match (args.target()?, joined_directory) {
         (Some(destination), _) => destination,
-        // This node has joined before.
-        (None, Some(directory)) if directory.join("run.toml").exists() => {
+        (None, Some(directory)) => {
             let ticket = saved_ticket(&newest(directory))?;
             Destination {
                 addresses: ticket.iter().flat_map(|ticket| ticket.addresses.clone()).collect(),
                 ticket,
             }
         }
-        (None, _) => {
+        (None, None) => {
             refuse_if(
                 args.options.no_mdns,
                 "name a ticket or an address; --no-mdns forbids searching the local network",

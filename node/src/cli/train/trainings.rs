@@ -59,6 +59,9 @@ struct Last {
     /// The number of members in each of the last two runs. One that has missed a single run is awaited again.
     members: [usize; 2],
     was_creator_away: bool,
+    /// Whether it has followed the creator into the run of a later training. The creator does not
+    /// wait long there, whereas a command's first run waits for its founders.
+    has_followed: bool,
 }
 
 /// Runs a node for each training of its script, or once if it has none. Returns the last exit code.
@@ -181,6 +184,7 @@ impl Last {
             }
         })?;
         runtime.block_on(visit.leave());
+        self.has_followed = true;
         say!("training {} of your script joins the creator's next run", session.training + 1);
         Ok(())
     }
@@ -197,7 +201,7 @@ impl Last {
             Some((members, _)) => {
                 Box::new(move |own| drop(tokio::spawn(tell_of_missing(own, members))))
             }
-            None if plan.is_new => {
+            None if self.has_followed => {
                 Box::new(move |own| drop(tokio::spawn(give_up_if_stuck(own, session, wait))))
             }
             None => {
