@@ -179,10 +179,11 @@ impl SubspaceTraining {
         now: Time,
         out: &mut Vec<Output>,
     ) -> bool {
+        // The clock can fire during a report. A deadline in the past would wake the node without pause.
+        self.worker.due.take_if(|due| *due <= now);
         if self.worker.task.is_some() {
             return false;
         }
-        self.worker.due.take_if(|due| *due <= now);
         match self.next_task(run, deciding, now, out) {
             Ok(Job::Measure(assignment)) if run.follows => {
                 self.abstain(run, deciding, &assignment);
