@@ -6,6 +6,7 @@
 //! 1        all is well
 //! 1.25     a loss was high, so the run should not return to this model
 //! 1 + r    the loss has risen by r > 0.6 times its size: its best value, what was gained, or its noise
+//!          (r counts as at least 1)
 //! ```
 //!
 //! The median verdict counts, so no liar can cause a rollback.
@@ -24,6 +25,10 @@ pub const ROLLBACKS_MAX: u32 = 4;
 pub const WELL: f32 = 1.0;
 const DOUBTFUL: f32 = 1.25;
 const RISE_MAX: f64 = 0.6;
+
+/// The lowest verdict on a model that has diverged. The guard must find it far worse than a
+/// doubtful one. Otherwise, a loss that rises slowly would become its new measure.
+const DIVERGED_MIN: f32 = 2.0;
 
 /// A held-out loss also rises when a model overfits. So its size is at least this multiple of its best value.
 const HELD_OUT_SIZE: f64 = 2.0;
@@ -135,7 +140,7 @@ impl LossWatch {
     pub fn verdict(&self) -> f32 {
         let rise = self.median().map_or(0.0, |median| self.rise(median));
         match rise.max(self.held_out_rise) {
-            rise if rise > RISE_MAX => (WELL + rise as f32).min(f32::MAX),
+            rise if rise > RISE_MAX => (WELL + rise as f32).clamp(DIVERGED_MIN, f32::MAX),
             _ if self.is_doubtful() => DOUBTFUL,
             _ => WELL,
         }
@@ -209,6 +214,19 @@ mod tests {
         }
         let spike = verdicts(falling().chain([50.0; 5]).chain([0.3; 16]));
         assert!(spike.iter().all(|verdict| *verdict <= DOUBTFUL) && spike[120] == WELL);
+    }
+
+    #[test]
+    fn a_loss_that_creeps_up_after_a_long_doubt_is_rolled_back() {
+        // Spikes make all models within the guard's reach doubtful. Then the loss rises to chance.
+        let spiky = (0..100).map(|step| if step % 8 == 0 { 2.3 } else { 0.3 });
+        let all = verdicts(falling().chain(spiky).chain([1.8; 100]).chain([2.3; 100]));
+        let mut guard = Guard::default();
+        for (height, verdict) in (1..).zip(all.into_iter().step_by(5)) {
+            guard = guard.next(height, verdict, 1.0, 1.0);
+            assert!(!is_ruined(&guard), "height {height}: {guard:?}");
+        }
+        assert!(guard.rollbacks() > 0);
     }
 
     #[test]

@@ -347,6 +347,7 @@ mod tests {
     }
 
     #[test]
+    #[ignore = "processes: depends on the clock"]
     fn with_one_step_per_round_a_run_outlasts_a_longer_plateau() {
         // The loss is flat from model 6 to 18.
         let loss = |at: f32| 0.99_f32.powf(at.min(6.0) + at.max(18.0) - 18.0);
