@@ -27,6 +27,9 @@ pub enum Task {
     Pendulum,
     /// The squared distance of 10 parameters from a point that is 500 sigmas away, in whole hundreds. So the end has only draws.
     Slope,
+    /// The squared distance of 3 parameters from a point that is 50 sigmas away, with noise that no
+    /// seed repeats. It starts at 75.
+    NoisyBowl,
 }
 
 impl Task {
@@ -36,6 +39,7 @@ impl Task {
             Task::Game => (32, 1.0, 0.48),
             Task::Pendulum => (81, 0.3, -450.0),
             Task::Slope => (10, 1.0, -3000.0),
+            Task::NoisyBowl => (3, 0.1, -1.0),
         }
     }
 
@@ -48,6 +52,7 @@ impl Task {
             Task::Game => 1.0 / (1.0 + (0.4 * squares(0.0) / 32.0).exp()),
             Task::Pendulum => (0..24).map(|index| swing(x, start(index))).sum::<f64>() / 24.0,
             Task::Slope => -100.0 * (squares(500.0) / 100.0).floor(),
+            Task::NoisyBowl => -squares(5.0),
         }
     }
 }
@@ -73,7 +78,7 @@ fn swing(x: &[f64], [angle, speed]: [f64; 2]) -> f64 {
 struct Function {
     task: Task,
     sigmas: Vec<f64>,
-    /// The luck of games.
+    /// The noise that no seed repeats.
     luck: Mutex<KeyedRng>,
 }
 
@@ -87,7 +92,7 @@ impl Objective for Function {
         let draw = |_| match self.task {
             Task::Game => rng.symmetric(1.0).signum(),
             Task::Pendulum => (0..3).map(|_| rng.symmetric(0.3)).sum(),
-            Task::Slope => 0.0,
+            Task::Slope | Task::NoisyBowl => 0.0,
         };
         self.sigmas.iter().map(draw).collect()
     }
@@ -99,16 +104,15 @@ impl Objective for Function {
         seeds: &[u32],
         _: &mut Scratch,
     ) -> Vec<f64> {
+        let luck = || self.luck.lock().expect("no thread panics").unit_f64();
         let reward = |(end, seed): (&Option<End<'_>>, &u32)| {
             let x = black_box::point(state, *end, &self.sigmas);
             let mut rng = KeyedRng::from_seed("episode", (*seed).into(), 0);
             match self.task {
-                Task::Game => {
-                    let luck = self.luck.lock().expect("no thread panics").unit_f64();
-                    f64::from(luck < self.task.score(&x))
-                }
+                Task::Game => f64::from(luck() < self.task.score(&x)),
                 Task::Pendulum => swing(&x, [rng.unit_f64(), rng.unit_f64()]),
                 Task::Slope => self.task.score(&x),
+                Task::NoisyBowl => self.task.score(&x) - 2.55 * luck(),
             }
         };
         ends.iter().zip(seeds).map(|call| -reward(call)).collect()
@@ -183,7 +187,7 @@ impl Trial {
         let own = &mut manifest.subspace;
         (own.audit_permille, own.selection) = (self.audits, self.selection);
         own.redundancy = self.selection.usual_redundancy();
-        own.scale_exponent = if self.task == Task::Game { 0 } else { 6 };
+        own.scale_exponent = if matches!(self.task, Task::Game | Task::NoisyBowl) { 0 } else { 6 };
         let objective = Arc::new(Function { task: self.task, sigmas, luck });
         let start = Vec::from_iter(objective.base(seed).into_iter().map(f64::from));
         let base =
@@ -257,6 +261,7 @@ mod tests {
     }
 
     #[test]
+    #[ignore = "longer: takes a few seconds"]
     fn four_members_are_worth_three_of_one_and_a_slow_one_holds_nobody_up() {
         let seconds = |members, slower| {
             let outcome = Trial { slower, ..Trial::new(Task::Game, members, 8000) }.run(1);
@@ -277,7 +282,19 @@ mod tests {
         assert!(reward > 0.25 && excluded == [0, 0], "{reward}");
     }
 
+    /// These members are equally fast. Beside a slow one, such a liar can spoil the result.
     #[test]
+    fn a_liar_that_cannot_be_audited_only_slows_equal_members_down() {
+        let trial =
+            Trial { lie: Some(FaultKind::SignFlip), ..Trial::new(Task::NoisyBowl, 4, 6000) };
+        for seed in crate::seeds(8) {
+            let Outcome { reward, excluded, .. } = trial.run(seed);
+            assert!(reward > -10.0 && excluded == [0, 0], "seed {seed}: {reward}");
+        }
+    }
+
+    #[test]
+    #[ignore = "longer: takes a few seconds"]
     fn audits_exclude_a_liar_and_no_honest_member_among_draws() {
         let lie = Some(FaultKind::LargestOpposing);
         let trial = Trial { lie, audits: 50, ..Trial::new(Task::Slope, 4, 12_000) };

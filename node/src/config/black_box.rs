@@ -129,7 +129,7 @@ impl RunArgs {
         if wants_audits && repeats == Some(false) {
             say!(
                 "your function gives other values for the same parameters and seed, so members cannot audit each other. Each one's \
-                 influence is bounded, but a liar can slow the run down unnoticed"
+                 influence is bounded, but a liar can slow the run down or spoil its result, unnoticed"
             );
         }
         let black_box = BlackBox {
