@@ -7,6 +7,9 @@ mod model;
 mod topology;
 mod train;
 
+pub use train::local::plan::LocalPlan;
+pub use train::scripts::last_line;
+
 use std::path::Path;
 use std::process::ExitCode;
 

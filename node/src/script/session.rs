@@ -202,7 +202,7 @@ impl Session {
     }
 
     /// Lets the script train alone, unless it has had an order.
-    pub(crate) fn dismiss(&self) {
+    pub fn dismiss(&self) {
         if self.is_member.set(false).is_ok() {
             self.has_last_model.store(true, Ordering::Relaxed);
             let _ = self.orders.lock().as_mut().map(|to| send(to, Opening::Alone));
@@ -215,7 +215,7 @@ impl Session {
     }
 
     /// Waits for the end of this training. Returns the connection, if another one may follow.
-    pub(crate) fn connection(&self) -> Option<Connection> {
+    pub fn connection(&self) -> Option<Connection> {
         self.farewell();
         self.rest.lock().take()
     }

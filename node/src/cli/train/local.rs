@@ -3,6 +3,7 @@
 pub(crate) mod args;
 pub(crate) mod baselines;
 mod own_rows;
+pub(crate) mod plan;
 pub(crate) mod processes;
 pub(crate) mod report;
 mod scripts;
@@ -17,7 +18,6 @@ use indicatif::{ProgressBar, ProgressStyle};
 use rumormill::aggregation::Rule;
 use rumormill::fault::Fault;
 use rumormill::model::objective::Split;
-use rumormill::protocol::Config;
 use rumormill::run::manifest::{Founders, MethodKind};
 use rumormill::subspace::projected_gradient::Gradient;
 use rumormill_topology::Topology;
@@ -25,17 +25,14 @@ use rumormill_topology::rate::RateScheme;
 
 use crate::cli::common::directory::check_new_folder;
 use crate::cli::model::models::with_earlier_model;
-use crate::cli::train::local::args::{
-    AlgorithmName, Cast, LocalArgs, config, edge_shares, exchanges_per_round, gradients, identity,
-    method, network, required, runtime, shares_of, topology,
-};
+use crate::cli::train::local::args::{Cast, LocalArgs, identity, network, runtime, topology};
+use crate::cli::train::local::plan::LocalPlan;
 use crate::cli::train::local::report::Summary;
 use crate::cli::train::running::{AbortOnDrop, run_nodes};
 use crate::cli::train::save::Keeper;
 use crate::config::amount::Bytes;
-use crate::config::fault::{Lab, cast, sends_too_much};
-use crate::config::prepared::{Prepared, cores, round_s};
-use crate::config::run_args::RunArgs;
+use crate::config::fault::{Lab, sends_too_much};
+use crate::config::prepared::{Prepared, round_s};
 use crate::config::run_file::RunFile;
 use crate::console::{model_name, refuse_if, span, usage};
 use crate::daemon::Daemon;
@@ -114,30 +111,8 @@ pub(crate) fn run(args: &LocalArgs) -> Result<u8> {
     let identities: Vec<Identity> =
         (0..topology.node_count()).map(|index| identity(args.run.seed, index)).collect();
     let founders = Founders::Members(identities.iter().map(Identity::node_id).collect());
-    let mut settings = RunArgs { method: method(args)?, ..own_rows::with_founders(args)? };
-    if args.algorithm == AlgorithmName::Justonebyte {
-        settings.staleness = Some(1);
-    }
-    let lies = args.faulty.iter().any(|cast| cast.fault.kind.is_value());
-    if lies && identities.len() >= 4 && !settings.is_spsa() {
-        settings = settings.defended();
-    }
-    let processes = if args.processes { identities.len() } else { 0 };
-    let mut prepared = settings.prepare(founders, identities.len(), processes, required(args))?;
-    if settings.inputs.data != args.run.inputs.data {
-        prepared = prepared.for_rows(&args.run.inputs)?;
-    }
-    let faults = match cast(&args.faulty, &topology, &prepared.manifest) {
-        Ok(faults) => faults,
-        Err(problem) => return Err(usage(problem)),
-    };
-    prepared.manifest.lab = !args.faulty.is_empty();
-    prepared.task.threads = (cores() / topology.node_count()).max(1);
-    let gradients = gradients(args, &prepared, topology.node_count())?;
-    let shares = edge_shares(args, &topology)?;
-    let exchanges_per_round = exchanges_per_round(args, &topology, &shares);
-    let args = &LocalArgs { exchanges_per_round, ..args.clone() };
-
+    let mut plan = LocalPlan::new(args, &topology, founders)?;
+    let prepared = &mut plan.prepared;
     if args.baseline {
         prepared.manifest.time_limit_ms = prepared.manifest.time_limit_ms.div_ceil(2);
     }
@@ -146,16 +121,16 @@ pub(crate) fn run(args: &LocalArgs) -> Result<u8> {
     let is_long = times.is_some_and(|(evaluation_s, limit_s)| evaluation_s > 0.02 * limit_s);
     let before = prepared.evaluate_base(if is_long { Split::Sample } else { Split::Test })?;
     prepared.set_baseline(&before);
-    let only_probes = gradients.iter().all(|gradient| *gradient == Gradient::Probe);
-    announce(args, &topology, &prepared, only_probes);
-    let members = own_rows::members(args, &prepared, identities.len())?;
-    let results = (!args.processes).then(|| Arc::new(Results::open(args, &prepared)));
+    let LocalPlan { args, prepared, faults, .. } = &plan;
+    let only_probes = plan.cast().gradients.iter().all(|gradient| *gradient == Gradient::Probe);
+    announce(args, &topology, prepared, only_probes);
+    let members = plan.members()?;
+    let results = (!args.processes).then(|| Arc::new(Results::open(args, prepared)));
     let runtime = runtime(&topology)?;
     let run = |faults: &[Option<Fault>], results: Option<&Arc<Results>>| {
-        let gradients = &gradients;
-        let nodes = Cast { args, topology: &topology, shares: &shares, gradients, faults };
+        let nodes = Cast { faults, ..plan.cast() };
         match args.processes {
-            true => crate::cli::train::local::processes::run(&nodes, &identities, &prepared),
+            true => crate::cli::train::local::processes::run(&nodes, &identities, prepared),
             false => runtime.block_on(tasks(&nodes, &identities, members.clone(), results)),
         }
     };
@@ -166,14 +141,14 @@ pub(crate) fn run(args: &LocalArgs) -> Result<u8> {
             if lines.iter().any(|line| line.stopped) {
                 return Ok(5);
             }
-            let honest = || lines.iter().zip(&faults).filter(|(_, fault)| fault.is_none());
+            let honest = || lines.iter().zip(faults).filter(|(_, fault)| fault.is_none());
             let sum: f64 = honest().map(|(line, _)| line.accuracy).sum();
             Some(sum / honest().count() as f64)
         }
         false => None,
     };
     let started = Instant::now();
-    let mut lines = run(&faults, results.as_ref())?;
+    let mut lines = run(faults, results.as_ref())?;
     prepared.works()?;
     let seconds = started.elapsed().as_secs_f64();
     own_rows::tell_gains(&members, &mut lines);
@@ -340,7 +315,7 @@ async fn tasks(
     prepared: Vec<Prepared>,
     results: Option<&Arc<Results>>,
 ) -> Result<Vec<NodeSummary>> {
-    let &Cast { args, topology, shares, gradients, faults } = cast;
+    let &Cast { args, topology, faults, .. } = cast;
     let nodes = identities.len();
     let ids: Vec<_> = identities.iter().map(Identity::node_id).collect();
     let faulty = ids.iter().zip(faults).filter(|(_, fault)| fault.is_some());
@@ -365,12 +340,7 @@ async fn tasks(
             allow_oversized(&mut network);
         }
         let is_first_honest = fault.is_none() && faults[..index].iter().all(Option::is_some);
-        let config = Config {
-            edge_shares: shares_of(topology, shares, index)
-                .map(|(neighbor, share)| (ids[neighbor], share))
-                .collect(),
-            ..config(args, gradients, index)
-        };
+        let config = cast.config(&ids, index);
         let identity = Identity::from_seed(*identity.seed());
         // The others are known once they listen.
         let neighbors = Peering::Only(BTreeMap::new());

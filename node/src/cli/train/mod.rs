@@ -14,7 +14,7 @@ pub(crate) mod progress;
 pub(crate) mod restart;
 pub(crate) mod running;
 pub(crate) mod save;
-mod scripts;
+pub(crate) mod scripts;
 pub(crate) mod share;
 pub(crate) mod train_on;
 mod trainings;

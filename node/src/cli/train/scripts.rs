@@ -131,7 +131,7 @@ pub(crate) fn around(
 }
 
 /// What is true of the scripts' own models. The node's lines are about the nodes'.
-fn last_line(farewells: &[Option<Farewell>]) -> Option<String> {
+pub fn last_line(farewells: &[Option<Farewell>]) -> Option<String> {
     let (first, count) = (farewells.first()?.as_ref()?, farewells.len());
     let is_same = |own: &Farewell| (own.weights, &own.hash) == (first.weights, &first.hash);
     let are_alike = count > 1 && farewells.iter().all(|own| own.as_ref().is_some_and(is_same));

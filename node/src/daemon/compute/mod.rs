@@ -21,7 +21,7 @@ use crate::script::Session;
 use crate::script::message::Said;
 use rumormill::learner::script::ScriptEvent;
 pub(crate) mod evaluation;
-mod script;
+pub mod script;
 pub mod trainer;
 
 impl Compute {

@@ -13,7 +13,7 @@ use crate::script::Session;
 use crate::script::message::Said;
 
 /// A session, as a learner uses it.
-pub(super) struct Link(pub(super) Arc<Session>);
+pub struct Link(pub Arc<Session>);
 
 pub(super) struct TimedLearner {
     pub(super) learner: ScriptLearner<Link>,
@@ -41,7 +41,7 @@ impl TimedLearner {
 }
 
 /// What a line of a script means during the run.
-pub(super) fn event_of(said: Said) -> ScriptEvent {
+pub fn event_of(said: Said) -> ScriptEvent {
     match said {
         Said::Trained(steps) => ScriptEvent::Trained(steps),
         Said::Agreed => ScriptEvent::Looks,

@@ -388,6 +388,17 @@ pub(crate) struct Cast<'a> {
     pub(crate) faults: &'a [Option<Fault>],
 }
 
+impl Cast<'_> {
+    /// The protocol's settings at one of the nodes with these identities.
+    pub(super) fn config(&self, ids: &[NodeId], index: usize) -> Config {
+        let shares = shares_of(self.topology, self.shares, index);
+        Config {
+            edge_shares: shares.map(|(neighbor, share)| (ids[neighbor], share)).collect(),
+            ..config(self.args, self.gradients, index)
+        }
+    }
+}
+
 /// Arguments that only the vector algorithms use.
 #[derive(Clone, Debug, clap::Args)]
 pub(crate) struct VectorArgs {

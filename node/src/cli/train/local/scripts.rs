@@ -7,14 +7,13 @@ use anyhow::{Context, Result, ensure};
 use rumormill::run::manifest::Founders;
 use rumormill_topology::Topology;
 
-use super::args::{Cast, LocalArgs, edge_shares, gradients, identity, runtime};
+use super::args::{LocalArgs, identity, runtime};
+use super::plan::LocalPlan;
 use super::report::Summary;
 use super::{Results, tasks};
 use crate::cli::train::Scripts;
-use crate::config::fault::cast;
 use crate::config::gradient::GradientChoice;
 use crate::config::method::statement;
-use crate::console::usage;
 use crate::daemon::report::api::Handle;
 use crate::daemon::report::view::Measure;
 use crate::script::Session;
@@ -56,40 +55,29 @@ fn check_alike(args: &LocalArgs, sessions: &[Arc<Session>]) -> Result<()> {
 
 /// Runs the nodes of these scripts until the run ends, or all scripts have left it. Returns the exit code.
 fn run_training(args: &LocalArgs, topology: &Topology, sessions: &[Arc<Session>]) -> Result<u8> {
-    let mut run = args.run.with_session(sessions);
-    run.no_overlap |= args.is_lockstep();
-    let args = &LocalArgs { run, ..args.clone() };
     let identities =
         Vec::from_iter((0..sessions.len()).map(|index| identity(args.run.seed, index)));
     let founders = Founders::Members(identities.iter().map(Identity::node_id).collect());
-    let mut first = args.run.prepare(founders, sessions.len(), 0, GradientChoice::Auto)?;
-    // These links are known to be fast. In a short script, large groups in the first rounds would cost more than a second member brings.
-    first.manifest.sparse.iter_mut().for_each(|sparse| sparse.fit.first_group_log2 = 0);
-    let faults = &cast(&args.faulty, topology, &first.manifest).map_err(usage)?;
-    first.manifest.lab = !args.faulty.is_empty();
-    let (gradients, shares) =
-        (&gradients(args, &first, sessions.len())?, &edge_shares(args, topology)?);
-    let results = Arc::new(Results::open(args, &first));
-    let (manifest, parameters) = (first.manifest.clone(), first.task.base.layout().buffers().start);
-    let others = sessions.iter().enumerate().skip(1).map(|(number, session)| {
-        first.for_script(session).with_context(|| format!("member {number}"))
-    });
-    let others = others.collect::<Result<Vec<_>>>()?;
+    let plan = LocalPlan::of_scripts(args, topology, founders, sessions)?;
+    let LocalPlan { args, prepared, .. } = &plan;
+    let results = Arc::new(Results::open(args, prepared));
+    let manifest = &prepared.manifest;
+    let parameters = prepared.task.base.layout().buffers().start;
+    let members = plan.members()?;
     let (count, model) = (sessions.len(), &manifest.data);
     match manifest.earlier_trainings {
         0 => say!(
             "{count} scripts train {model} ({parameters} parameters); the output and the files are those of the first\n{}",
-            statement(&manifest)
+            statement(manifest)
         ),
         earlier => say!(
             "training {} gets a new run: {count} scripts train {model} ({parameters} parameters), from the first one's weights",
             earlier + 1
         ),
     }
-    let (nodes, started) = (Cast { args, topology, shares, gradients, faults }, Instant::now());
-    let prepared = [first].into_iter().chain(others).collect();
+    let started = Instant::now();
     let mut lines =
-        runtime(topology)?.block_on(tasks(&nodes, &identities, prepared, Some(&results)))?;
+        runtime(topology)?.block_on(tasks(&plan.cast(), &identities, members, Some(&results)))?;
     if let Some(failure) = sessions.iter().find_map(|session| session.failure()) {
         anyhow::bail!(failure);
     }
