@@ -4,6 +4,7 @@
 
 mod cli;
 mod compatibility;
+mod learning;
 mod models;
 mod network;
 mod support;

@@ -14,6 +14,11 @@ use tempfile::TempDir;
 /// The longest time that a step may take before the test fails. An idle machine needs much less.
 pub(crate) const PATIENCE: Duration = Duration::from_secs(120);
 
+thread_local! {
+    /// Where the present test keeps its models, apart from those of the user and of other tests.
+    static DATA_HOME: TempDir = folder();
+}
+
 /// The binary, without the settings in the caller's environment.
 pub(crate) fn rumormill() -> Command {
     without_settings(env!("CARGO_BIN_EXE_rumormill"))
@@ -26,8 +31,7 @@ fn without_settings(program: &str) -> Command {
             command.env_remove(name);
         }
     }
-    // Otherwise the models of tests would replace those of the user.
-    command.env("XDG_DATA_HOME", env!("CARGO_TARGET_TMPDIR"));
+    DATA_HOME.with(|home| command.env("XDG_DATA_HOME", home.path()));
     // No test may contact the public network.
     command.env(
         "RUMORMILL_BOOTSTRAP",
@@ -116,7 +120,7 @@ struct LogState {
 
 impl Running {
     pub(crate) fn start(command: &mut Command) -> Running {
-        let mut child = command.spawn().expect("the binary starts");
+        let mut child = command.spawn().unwrap_or_else(|error| panic!("{command:?}: {error}"));
         let log = Arc::new(Log::default());
         let (stdout, stderr) = (child.stdout.take(), child.stderr.take());
         let printed = Arc::new(Mutex::new(Vec::new()));
@@ -190,8 +194,8 @@ impl Running {
     /// Sends a signal by its name, such as INT or KILL.
     pub(crate) fn signal(&self, name: &str) {
         let pid = self.child.id().to_string();
-        let status = Command::new("kill").args([&format!("-{name}"), &pid]).status();
-        assert!(status.expect("kill is installed").success(), "kill -{name} {pid}");
+        let status = Command::new("sh").args(["-c", &format!("kill -{name} {pid}")]).status();
+        assert!(status.expect("a shell is installed").success(), "kill -{name} {pid}");
     }
 
     /// Waits until the command ends.
@@ -207,6 +211,7 @@ impl Running {
             }
             std::thread::sleep(Duration::from_millis(5));
         };
+        wait_until("its output ends", || self.readers.iter().all(JoinHandle::is_finished));
         self.readers.drain(..).for_each(|reader| reader.join().unwrap());
         let stdout = self.stdout();
         let mut stderr = self.log();
@@ -294,6 +299,30 @@ pub(crate) fn write_idx_folder(folder: &Path, gz: bool) {
     }
 }
 
+/// Prices that are nearly linear in three columns. The mean of the first gradient by the bias is almost zero.
+pub(crate) fn write_houses(home: &Home) {
+    let row = |index: u32| {
+        let [area, rooms, year, noise] =
+            [221, 7, 121, 41].map(|modulus| index * 7919 % 10_007 % modulus);
+        format!(
+            "{area},{rooms},{year},{}\n",
+            2500 * area + 8000 * rooms + 600 * year + 1000 * noise
+        )
+    };
+    std::fs::write(
+        home.path("houses.csv"),
+        format!("area,rooms,year,price\n{}", String::from_iter((0..800).map(row))),
+    )
+    .unwrap();
+}
+
+/// Writes `board.csv`. Its classes are the colors of a chessboard with four squares.
+pub(crate) fn write_board(home: &Home) {
+    let row = |row| format!("{},{},{}\n", row % 20, row / 20, (row % 20 < 10) == (row < 200));
+    let table = "x,y,label\n".to_owned() + &String::from_iter((0..400).map(row));
+    std::fs::write(home.path("board.csv"), table).unwrap();
+}
+
 /// The header of an idx file.
 pub(crate) fn idx_header(magic: u32, dimensions: &[usize]) -> Vec<u8> {
     let mut bytes = magic.to_be_bytes().to_vec();
@@ -315,42 +344,34 @@ pub(crate) fn text(path: &Path) -> &str {
     path.to_str().expect("temporary paths are text")
 }
 
-/// Says that the present test is left out, because the machine lacks what it `needs`. The line is shown although the test passes.
-/// `tests/run` repeats such lines at its end, and `.ci/run` fails on them.
-pub(crate) fn skip(needs: &str) {
-    let test = std::thread::current().name().unwrap_or_default().to_owned();
-    let line = format!("skipped: {test} needs {needs}\n");
-    std::io::stderr().write_all(line.as_bytes()).unwrap();
-}
-
-/// Whether Python has these packages, separated by commas. Without them, the test is [skipped](skip).
-pub(crate) fn has_python(packages: &str) -> bool {
-    let program =
-        "import importlib.util as util, sys; sys.exit(not all(map(util.find_spec, sys.argv[1:])))";
-    let output = Command::new("python3").args(["-c", program]).args(packages.split(", ")).output();
-    let has_all = output.is_ok_and(|output| output.status.success());
-    if !has_all {
-        skip(&format!("Python with {packages}, which tests/run installs"));
-    }
-    has_all
+/// Notes whether a claim about real nodes has held this time. It never fails the test.
+///
+/// Such a claim depends on timing or on random keys, as every bound on learning does.
+/// `.ci/release rates` judges how often it holds. `learning` has the bounds that gate a commit.
+#[track_caller]
+pub(crate) fn usually(holds: bool) {
+    let Some(path) = std::env::var_os("RUMORMILL_RATES") else { return };
+    let verdict = if holds { "holds" } else { "missed" };
+    let line = format!("{verdict} {}\n", std::panic::Location::caller());
+    let mut file = std::fs::File::options().create(true).append(true).open(path).unwrap();
+    file.write_all(line.as_bytes()).unwrap();
 }
 
 /// Runs a Python program in a folder, and returns what it prints.
 pub(crate) fn python(program: &str, folder: &Path) -> String {
-    let output = Command::new("python3").args(["-c", program]).current_dir(folder).output();
-    let output = output.expect("python3 is installed");
-    assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
-    String::from_utf8(output.stdout).expect("Python prints text")
+    let ended = run_command(without_settings("python3").args(["-c", program]).current_dir(folder));
+    assert_eq!(ended.code, 0, "{}", ended.stderr);
+    ended.stdout
 }
 
 /// Runs a Python file of the project in an empty folder. Its first argument is the binary.
 pub(crate) fn python_file(path: &str, args: &[&str]) {
-    let (folder, mut command) = (folder(), Command::new("python3"));
+    let home = Home::empty();
+    let mut command = home.command_of("python3");
     command.arg(Path::new(env!("CARGO_MANIFEST_DIR")).join("..").join(path));
     command.arg(env!("CARGO_BIN_EXE_rumormill")).args(args).env("HF_HUB_OFFLINE", "1");
-    let output = command.current_dir(folder.path()).env("XDG_DATA_HOME", folder.path()).output();
-    let output = output.expect("python3 is installed");
-    assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
+    let ended = run_command(&mut command);
+    assert_eq!(ended.code, 0, "{}", ended.stderr);
 }
 
 /// A folder with the user's tables and models.
@@ -365,7 +386,13 @@ impl Home {
         let home = Home::empty();
         let (mut noisy, mut rng) = (clusters(200, 0), KeyedRng::from_seed("labels", 1, 0));
         noisy.iter_mut().for_each(|(_, class)| *class ^= rng.index(3) == 0);
-        for (name, rows) in [("noisy.csv", noisy), ("clean.csv", clusters(300, 500))] {
+        // A run on the noisy table can fail by chance.
+        let tables = [
+            ("noisy.csv", noisy),
+            ("clean.csv", clusters(300, 500)),
+            ("other.csv", clusters(200, 0)),
+        ];
+        for (name, rows) in tables {
             std::fs::write(home.0.path().join(name), csv(&rows)).unwrap();
         }
         home

@@ -595,7 +595,7 @@ mod tests {
     }
 
     #[test]
-    #[ignore = "needs the reference data"]
+    #[ignore = "data: needs the reference data"]
     fn mnist_has_its_published_mean_and_deviation() {
         let images = |name: &str| unpacked(&format!("mnist/{name}-images-idx3-ubyte"));
         let labels = |name: &str| unpacked(&format!("mnist/{name}-labels-idx1-ubyte"));
@@ -613,7 +613,7 @@ mod tests {
     }
 
     #[test]
-    #[ignore = "needs the reference data"]
+    #[ignore = "data: needs the reference data"]
     fn a9a_is_read_as_described() {
         let (train, test) = (unpacked("libsvm/a9a"), unpacked("libsvm/a9a.t"));
         let parse = |bytes: &[u8]| libsvm::parse(bytes).unwrap();

@@ -244,6 +244,7 @@ mod tests {
     }
 
     #[test]
+    #[ignore = "longer: takes a few seconds"]
     fn repetitions_are_measured_on_the_trailing_model_and_assignments_on_the_present_one() {
         let changes = [0, 1, 2].map(|round| change(round, 1 << 34));
         let mut learner = learner();

@@ -461,27 +461,32 @@ mod tests {
     }
 
     #[test]
+    #[ignore = "longer: takes a few seconds"]
     fn honest_nodes_end_identical_after_mixed_troubles() {
         holds(Trouble::Calm);
     }
 
     #[test]
+    #[ignore = "longer: takes a few seconds"]
     fn with_the_sparse_method_honest_nodes_end_identical_after_each_kind_of_trouble() {
         let run = |seed| Trouble::for_seed(SPARSE_SEEDS + seed).run(SPARSE_SEEDS + seed);
         assert_eq!(problems(90, run), Vec::<String>::new());
     }
 
     #[test]
+    #[ignore = "longer: takes a few seconds"]
     fn nodes_that_join_in_mixed_troubles_end_identical() {
         holds(Trouble::Joins);
     }
 
     #[test]
+    #[ignore = "longer: takes a few seconds"]
     fn nodes_that_are_away_in_turn_come_back_to_the_same_history() {
         holds(Trouble::Away);
     }
 
     #[test]
+    #[ignore = "longer: takes a few seconds"]
     fn audits_in_mixed_troubles_exclude_liars_alike_and_nobody_else() {
         let ended: Vec<Result<bool, String>> = crate::seeds(15).map(audited).collect();
         let failed: Vec<&String> = ended.iter().filter_map(|end| end.as_ref().err()).collect();
@@ -490,6 +495,7 @@ mod tests {
     }
 
     #[test]
+    #[ignore = "longer: takes a few seconds"]
     fn no_fault_of_frames_divides_the_honest() {
         let of_fault = |&fault: &FaultKind| (fault, problems(4, |seed| byzantine(fault, seed)));
         let failed = FAULTS.iter().map(of_fault).filter(|(_, problems)| !problems.is_empty());

@@ -231,6 +231,7 @@ pub struct Pause {
 #[cfg(test)]
 mod tests {
     use proptest::prelude::*;
+    use proptest::test_runner::RngSeed;
 
     use super::*;
 
@@ -297,6 +298,12 @@ mod tests {
     }
 
     proptest! {
+        #![proptest_config(ProptestConfig {
+            rng_seed: RngSeed::Fixed(1),
+            failure_persistence: None,
+            ..ProptestConfig::default()
+        })]
+
         #[test]
         fn a_liar_neither_ends_the_run_nor_keeps_it_open(lie: [u8; Progress::LEN], phase in 0..2_u8) {
             let lie = Progress::from_bytes(&[&[lie[0] % 2, phase], &lie[2..]].concat()).unwrap();

@@ -157,6 +157,7 @@ fn clamp(exponent: i32) -> i32 {
 #[cfg(test)]
 mod tests {
     use proptest::prelude::*;
+    use proptest::test_runner::RngSeed;
 
     use super::*;
 
@@ -251,6 +252,12 @@ mod tests {
     }
 
     proptest! {
+        #![proptest_config(ProptestConfig {
+            rng_seed: RngSeed::Fixed(1),
+            failure_persistence: None,
+            ..ProptestConfig::default()
+        })]
+
         #[test]
         fn fast_encoding_counts_the_midpoints(bits: u64, exponent in -100..=100, near in -20..8) {
             let anything = f64::from_bits(bits);

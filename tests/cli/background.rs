@@ -8,6 +8,7 @@ use crate::support::{Home, run_command, wait_until};
 const FLAGS: &str = "--no-mdns --no-page --listen 127.0.0.1:0 --gradient-rate 20 --timeout 120";
 
 #[test]
+#[ignore = "processes: depends on the clock"]
 fn friends_train_in_the_background_until_they_are_stopped() {
     let home = Home::new();
     let shared = home.run(
@@ -44,7 +45,7 @@ fn a_start_that_fails_says_why_and_a_killed_node_is_not_listed() {
     home.run(&start, 1);
     let listed = home.run("list", 0).stdout;
     let process = listed.split_whitespace().skip_while(|word| *word != "process").nth(1).unwrap();
-    assert!(Command::new("kill").args(["-KILL", process]).status().unwrap().success());
+    assert!(Command::new("sh").args(["-c", "kill -KILL $0", process]).status().unwrap().success());
     wait_until("the node is gone", || !home.run("list", 0).stdout.contains("process"));
 }
 

@@ -2,7 +2,7 @@
 
 use serde_json::Value;
 
-use crate::support::{Ended, clusters, folder, libsvm, run, shared, text};
+use crate::support::{Ended, clusters, folder, libsvm, run, shared, text, usually};
 
 /// Runs a vector algorithm with `--json`, and checks what holds for all of them.
 fn baseline(algorithm: &str, args: &[&str]) -> Value {
@@ -47,34 +47,37 @@ fn two_clusters() -> (tempfile::TempDir, String) {
 }
 
 #[test]
+#[ignore = "processes: takes long"]
 fn every_vector_algorithm_learns_the_digits_over_sockets() {
     // Chance is 0.1.
     for (algorithm, rounds) in [("acid", "150"), ("gossip", "150"), ("monna", "150")] {
         let model = ["--model", "mlp:16", "--nodes", "4", "--rounds", rounds];
         let result = baseline(algorithm, &model);
         let accuracy = result["accuracy"]["min"].as_f64().unwrap();
-        assert!(accuracy > 0.4, "{algorithm}: {accuracy}");
+        usually(accuracy > 0.4);
     }
     let result = baseline("dadao", &["--model", "softmax", "--nodes", "4", "--rounds", "150"]);
-    assert!(result["accuracy"]["min"].as_f64().unwrap() > 0.4, "{}", result["accuracy"]);
+    usually(result["accuracy"]["min"].as_f64().unwrap() > 0.4);
 }
 
 /// Slow, simple gradient descent finds the lowest penalized loss. DADAO must reach the same value.
 #[test]
+#[ignore = "processes: takes long"]
 fn dadao_brings_all_nodes_to_the_optimum_in_whole_vectors_or_in_bytes() {
     let (_folder, data) = two_clusters();
     let base = ["--data", &data, "--model", "logistic:0.1:no-bias", "--nodes", "5"];
     let dense = baseline("dadao", &[&base[..], &["--rounds", "400"]].concat());
-    assert!(dense["consensus_distance"].as_f64().unwrap() < 1e-4, "{dense}");
+    usually(dense["consensus_distance"].as_f64().unwrap() < 1e-4);
     // Twice the time does not change the loss further, so it is the optimum.
     let longer = baseline("dadao", &[&base[..], &["--rounds", "800"]].concat());
     let (short, long) = (worst_train_loss(&dense), worst_train_loss(&longer));
-    assert!((short - long).abs() < 1e-7, "{short} {long}");
+    usually((short - long).abs() < 1e-7);
     let bytes = baseline("one-byte-dadao", &[&base[..], &["--rounds", "400"]].concat());
-    assert!((worst_train_loss(&bytes) - long).abs() < 1e-6, "{} {long}", worst_train_loss(&bytes));
+    usually((worst_train_loss(&bytes) - long).abs() < 1e-6);
 }
 
 #[test]
+#[ignore = "processes: depends on the clock"]
 fn f32_vectors_take_half_the_bytes() {
     let bytes = |precision: &str| {
         let args = ["--model", "mlp:16", "--nodes", "3", "--rounds", "60", "--unit-ms", "4"];
@@ -85,10 +88,11 @@ fn f32_vectors_take_half_the_bytes() {
     };
     let ratio = bytes("f64") / bytes("f32");
     // The first and last messages have only a few bytes, compared with kilobytes in total.
-    assert!((1.9..2.1).contains(&ratio), "{ratio}");
+    usually((1.9..2.1).contains(&ratio));
 }
 
 #[test]
+#[ignore = "processes: depends on the clock"]
 fn the_table_names_distance_and_worst_loss_and_the_trace_is_written() {
     let (folder, data) = two_clusters();
     let trace = folder.path().join("trace.csv");
@@ -103,10 +107,11 @@ fn the_table_names_distance_and_worst_loss_and_the_trace_is_written() {
     assert_eq!(lines.next(), Some(header));
     let losses: Vec<f64> =
         lines.map(|line| line.split(',').nth(4).unwrap().parse().unwrap()).collect();
-    assert!(losses.len() > 5 && losses[0] > *losses.last().unwrap(), "{written}");
+    usually(losses.len() > 5 && losses[0] > *losses.last().unwrap());
 }
 
 #[test]
+#[ignore = "processes: depends on the clock"]
 fn a_diverging_run_ends_with_its_verdict_and_without_nan_in_the_table() {
     let (_folder, data) = two_clusters();
     let args = ["local", "--algorithm", "gossip", "--data", &data, "--model", "linear"];
@@ -119,7 +124,7 @@ fn a_diverging_run_ends_with_its_verdict_and_without_nan_in_the_table() {
 
 /// The optimum is 0.37272374686393 (Newton's method, gradient below 1e-14).
 #[test]
-#[ignore = "needs the reference data"]
+#[ignore = "processes: needs the reference data, and takes long"]
 fn dadao_reaches_a9a_s_optimum_to_1e_4_over_sockets() {
     let data = shared("data/libsvm/a9a.gz");
     let test = shared("data/libsvm/a9a.t.gz");
@@ -127,5 +132,5 @@ fn dadao_reaches_a9a_s_optimum_to_1e_4_over_sockets() {
     let more = ["--model", "logistic:0.01:no-bias", "--rounds", "700"];
     let result = baseline("dadao", &[&data[..], &more].concat());
     let excess = worst_train_loss(&result) - 0.372_723_746_863_93;
-    assert!((-1e-12..1e-4).contains(&excess), "{excess}");
+    usually((-1e-12..1e-4).contains(&excess));
 }

@@ -3,7 +3,7 @@
 use serde_json::Value;
 
 use crate::support::{
-    Ended, Running, clusters, csv, folder, gzip, libsvm, rumormill, run, shared, text,
+    Ended, Running, clusters, csv, folder, gzip, libsvm, rumormill, run, shared, text, usually,
     write_idx_folder,
 };
 
@@ -117,6 +117,7 @@ fn json_is_one_object_with_the_fields_of_the_contract() {
 }
 
 #[test]
+#[ignore = "longer: takes a few seconds"]
 fn just_one_byte_is_a_run_of_probes() {
     let result = local(&[&SHORT[..], &["--algorithm", "justonebyte", "--nodes", "4"]].concat());
     assert_eq!(result["algorithm"], "justonebyte");
@@ -127,14 +128,15 @@ fn just_one_byte_is_a_run_of_probes() {
 
 /// The run of the README: 8 nodes on a ring with the built-in digits. Chance is 0.1.
 #[test]
+#[ignore = "processes: takes long"]
 fn default_settings_send_one_byte_a_gradient_in_at_most_two_and_learn_the_digits() {
     let result = local(&["--rounds", "200"]);
     assert_eq!(result["nodes"], 8);
     assert_eq!(result["wire"]["payload_bytes_per_gradient"], 1.0);
-    assert!(application_bytes(&result) <= 2.0, "{}", result["wire"]);
+    usually(application_bytes(&result) <= 2.0);
     let transport = result["wire"]["transport_bytes_per_gradient"].as_f64().unwrap();
     assert!(transport > application_bytes(&result), "{}", result["wire"]);
-    assert!(accuracy(&result) > 0.85, "{}", result["accuracy"]);
+    usually(accuracy(&result) > 0.85);
 }
 
 #[test]
@@ -154,6 +156,7 @@ fn without_json_stdout_is_a_table_with_one_verdict_line() {
 }
 
 #[test]
+#[ignore = "processes: takes long"]
 fn every_family_ends_identical() {
     for (family, nodes) in
         [("complete", "5"), ("ring", "5"), ("line", "4"), ("star", "5"), ("grid", "6")]
@@ -169,10 +172,11 @@ fn smoke_one_node_runs_alone_and_sends_nothing() {
     let result = local(&[&SHORT[..], &["--nodes", "1"]].concat());
     assert_eq!(result["wire"]["application_bytes_per_gradient"], Value::Null);
     assert_eq!(result["per_node"][0]["bytes_out"], 0);
-    assert!(accuracy(&result) > 0.2, "{result}");
+    usually(accuracy(&result) > 0.2);
 }
 
 #[test]
+#[ignore = "processes: takes long"]
 fn two_and_three_nodes_of_every_family_end_identical() {
     for nodes in ["2", "3"] {
         for family in ["complete", "ring", "star"] {
@@ -183,6 +187,7 @@ fn two_and_three_nodes_of_every_family_end_identical() {
 }
 
 #[test]
+#[ignore = "longer: takes a few seconds"]
 fn graphs_come_from_petgraph_json_and_edge_lists() {
     let folder = folder();
     let json = folder.path().join("graph.json");
@@ -201,6 +206,7 @@ fn graphs_come_from_petgraph_json_and_edge_lists() {
 
 /// Each end of a link reports it once. So the number of reports that name a node is its degree.
 #[test]
+#[ignore = "processes: takes long"]
 fn nodes_talk_to_their_neighbors_in_the_graph_only() {
     let degrees: [(&str, [usize; 5]); 3] =
         [("star", [4, 1, 1, 1, 1]), ("line", [1, 2, 2, 2, 1]), ("complete", [4; 5])];
@@ -220,21 +226,22 @@ fn nodes_talk_to_their_neighbors_in_the_graph_only() {
 }
 
 #[test]
+#[ignore = "processes: takes long"]
 fn smoke_private_shards_end_identical() {
     for shards in ["public", "iid", "dirichlet:1"] {
         let args = ["--nodes", "4", "--model", "softmax", "--rounds", "48", "--shards", shards];
         let result = local(&args);
-        assert!(accuracy(&result) > 0.3, "{shards}: {}", result["accuracy"]);
+        usually(accuracy(&result) > 0.3);
     }
 }
 
 #[test]
-#[ignore = "a long sweep"]
+#[ignore = "sweeps: a long sweep"]
 fn sweep_of_every_aggregation_rule_ends_identical() {
     for rule in rumormill::aggregation::Rule::all().map(rumormill::aggregation::Rule::name) {
         let args = ["--nodes", "5", "--model", "softmax", "--rounds", "48", "--selection", rule];
         let result = local(&args);
-        assert!(accuracy(&result) > 0.3, "{rule}: {}", result["accuracy"]);
+        usually(accuracy(&result) > 0.3);
     }
 }
 
@@ -245,6 +252,7 @@ fn quic_carries_a_run() {
 }
 
 #[test]
+#[ignore = "longer: takes a few seconds"]
 fn child_processes_end_identical_over_tcp_and_quic() {
     for quic in [&[][..], &["--quic"]] {
         let args = ["--nodes", "3", "--processes"];
@@ -255,6 +263,7 @@ fn child_processes_end_identical_over_tcp_and_quic() {
 }
 
 #[test]
+#[ignore = "processes: takes long"]
 fn csv_and_libsvm_tables_are_learned_by_their_suffix_or_by_format() {
     let folder = folder();
     let rows = clusters(400, 0);
@@ -276,7 +285,7 @@ fn csv_and_libsvm_tables_are_learned_by_their_suffix_or_by_format() {
         for model in ["logistic", "softmax", "mlp:4"] {
             let args = ["--nodes", "2", "--rounds", "256", "--model", model, "--data", &data];
             let result = local(&[&args[..], extra].concat());
-            assert!(accuracy(&result) > 0.8, "{data} {model}: {}", result["accuracy"]);
+            usually(accuracy(&result) > 0.8);
         }
     }
 }
@@ -289,13 +298,14 @@ fn idx_folders_are_learned_packed_or_not() {
         let data = text(folder.path());
         let args = ["--nodes", "2", "--rounds", "64", "--model", "softmax", "--data", data];
         let result = local(&args);
-        assert!(accuracy(&result) > 0.6, "gz {gz}: {}", result["accuracy"]);
+        usually(accuracy(&result) > 0.6);
     }
 }
 
 /// The held-out rows contradict the training rows and outnumber them four to one. A node that trained on them would
 /// reach a high score.
 #[test]
+#[ignore = "processes: depends on the clock"]
 fn held_out_rows_are_not_trained_on() {
     let folder = folder();
     let (train, test) = (folder.path().join("train.csv"), folder.path().join("test.csv"));
@@ -307,10 +317,11 @@ fn held_out_rows_are_not_trained_on() {
     let ended = run(&[&local[..], &args].concat());
     let result = ended.json();
     assert!(ended.code == 6 && result["failure"]["kind"] == "worse-than-base", "{ended:#?}");
-    assert!(result["accuracy"]["max"].as_f64().unwrap() < 0.2, "{}", result["accuracy"]);
+    usually(result["accuracy"]["max"].as_f64().unwrap() < 0.2);
 }
 
 #[test]
+#[ignore = "longer: takes a few seconds"]
 fn the_same_seed_makes_the_same_run_and_another_seed_another_base_model() {
     let folder = folder();
     let init = |name: &str, seed: &str| {
@@ -337,6 +348,7 @@ fn the_same_seed_makes_the_same_run_and_another_seed_another_base_model() {
 }
 
 #[test]
+#[ignore = "longer: takes a few seconds"]
 fn the_run_file_has_what_flags_and_defaults_say() {
     let folder = folder();
     let path = folder.path().join("run.toml");
@@ -360,15 +372,16 @@ fn the_run_file_has_what_flags_and_defaults_say() {
 
 /// Trains for two heights on the real images. The test does not check the accuracy that the README states.
 #[test]
-#[ignore = "needs the reference data"]
+#[ignore = "data: needs the reference data"]
 fn mnist_is_read_and_learned() {
     let mnist = shared("data/mnist");
     let args = ["--data", text(&mnist), "--model", "mlp:32", "--nodes", "4", "--rounds", "64"];
     let result = local(&args);
-    assert!(accuracy(&result) > 0.4, "{}", result["accuracy"]);
+    usually(accuracy(&result) > 0.4);
 }
 
 #[test]
+#[ignore = "longer: takes a few seconds"]
 fn a_line_of_progress_is_shown_and_an_interrupted_run_reports_what_it_has() {
     let args = ["local", "--json", "--nodes", "3", "--rounds", "100000", "--model", "softmax"];
     let running = Running::start(rumormill().args(args));

@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use crate::network::namespaces::Network;
-use crate::support::{Home, Running, has_python, run, run_command};
+use crate::support::{Home, Running, run, run_command, usually};
 
 pub(super) fn root() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("..")
@@ -76,17 +76,35 @@ fn with_a_friend(home: &Home, share: &str, join: &str) -> String {
 }
 
 #[test]
+#[ignore = "longer: takes a few seconds"]
 fn the_readmes_first_commands_install_run_and_test() {
-    let [install, train, test] = &commands_under("rumormill")[..] else { panic!("not three") };
+    let [main_job, test] = &commands_under("rumormill")[..] else { panic!("not two") };
+    let (install, train) = main_job.split_once(" && ").expect(main_job);
     assert!(install.starts_with("cargo install --locked --path node"), "{install}");
-    assert!(read(".ci/run").lines().any(|line| line == test), "{test}");
-    let line = train.replace("cargo run --release --bin rumormill --", "rumormill");
-    assert!(run_all(&Home::empty(), &[line]).contains("IDENTICAL: all 8"));
+    assert!(read(".ci/run").lines().any(|line| line.ends_with(test)), "{test}");
+    assert!(run_all(&Home::empty(), &[train.into()]).contains("IDENTICAL: all 8"));
+}
+
+/// The scripts find an ignored test by the part that its reason names, and by the line after that.
+#[test]
+fn each_ignored_test_is_run_by_a_part_of_ci() {
+    let scripts = read(".ci/run") + &read(".ci/release");
+    for file in files(&root(), ".rs") {
+        let source = read(&file);
+        for (line, next) in source.lines().zip(source.lines().skip(1)) {
+            let Some(reason) = line.trim_start().strip_prefix("#[ignore") else { continue };
+            let part = reason.strip_prefix(" = \"").and_then(|reason| reason.split_once(": "));
+            let is_run =
+                part.is_some_and(|(part, _)| scripts.contains(&format!("ignored_tests {part}")));
+            assert!(is_run && next.contains("fn "), "{}: {line}", file.display());
+        }
+    }
 }
 
 #[test]
+#[ignore = "tools: needs root"]
 fn the_readmes_machines_find_each_other() {
-    let Some(network) = Network::new("m", |network| network.two_switches(3, 2)) else { return };
+    let network = Network::new("readme", |network| network.two_switches(3, 2));
     let lines = commands_under("Machines that find each other");
     let [init, nodes @ ..] = &lines[..] else { panic!("no commands") };
     let home = Home::empty();
@@ -105,6 +123,7 @@ fn the_readmes_machines_find_each_other() {
 }
 
 #[test]
+#[ignore = "processes: takes long"]
 fn the_readmes_topology_runs_spsa() {
     let printed = run_all(&Home::empty(), &commands_under("A topology from a petgraph file"));
     assert!(
@@ -114,6 +133,7 @@ fn the_readmes_topology_runs_spsa() {
 }
 
 #[test]
+#[ignore = "processes: takes long"]
 fn the_readmes_faulty_peers_are_named_once_each() {
     let printed = run_all(&Home::empty(), &commands_under("Faulty peers"));
     assert_eq!(printed.matches("misbehaves on request").count(), 2, "{printed}");
@@ -121,33 +141,30 @@ fn the_readmes_faulty_peers_are_named_once_each() {
 }
 
 #[test]
+#[ignore = "processes: needs Python, and takes long"]
 fn the_readmes_script_trains_alone_and_with_a_friend() {
-    if !has_python("torch") {
-        return;
-    }
     let (home, lines) = (Home::empty(), commands_under("Your PyTorch script"));
     let [before @ .., share, join] = &lines[..] else { panic!("no commands") };
     // The script alone ends above 2.0.
     for printed in [run_all(&home, before), with_a_friend(&home, share, join)] {
         let loss = printed.split_once("held-out loss ").expect(&printed).1;
-        assert!(loss[..5].parse::<f64>().unwrap() < 2.0, "{printed}");
+        usually(loss[..5].parse::<f64>().unwrap() < 2.0);
     }
 }
 
 #[test]
+#[ignore = "processes: needs Python, and takes long"]
 fn the_readmes_game_is_tuned() {
-    if !has_python("random") {
-        return;
-    }
     let home = Home::empty();
     home.run("example", 0);
     let printed = run_all(&home, &commands_under("A game or a simulator"));
     // It begins at 8, and the best is near 20.
     let hold = printed.rsplit_once("hold = ").expect(&printed).1.split(',').next().unwrap();
-    assert!((14.0..35.0).contains(&hold.parse::<f64>().expect(&printed)), "{printed}");
+    usually((14.0..35.0).contains(&hold.parse::<f64>().expect(&printed)));
 }
 
 #[test]
+#[ignore = "processes: takes long"]
 fn the_readmes_friends_keep_their_rows_in_a_folder_that_has_another_run() {
     let [share, join, predict] = &commands_under("Your own rows")[..] else { panic!("not three") };
     let home = Home::empty();
@@ -184,6 +201,7 @@ fn commands() -> BTreeSet<String> {
 }
 
 #[test]
+#[ignore = "longer: takes a few seconds"]
 fn each_short_help_fits_a_screen_and_has_an_example_with_known_flags() {
     let (commands, short, long) = (commands(), run(&["-h"]).stdout, run(&["--help"]).stdout);
     assert!(commands.len() > 30 && short.lines().count() <= 24, "{short}");

@@ -19,6 +19,7 @@ fn service(home: &Home, line: &str, code: i32) -> Ended {
 }
 
 #[test]
+#[ignore = "processes: depends on the clock"]
 fn a_service_waits_for_a_late_disk_stops_cleanly_and_is_removed() {
     let home = Home::new();
     home.run("init --members 1 --data clean.csv --rounds 8", 0);

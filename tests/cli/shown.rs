@@ -8,6 +8,7 @@ use crate::support::{Ended, Home, Running, number};
 const FLAGS: &str = "--no-mdns --no-page --listen 127.0.0.1:0 --timeout 110";
 
 #[test]
+#[ignore = "processes: depends on the clock"]
 fn with_one_step_per_round_members_have_their_rounds_as_steps() {
     for method in ["spsa", "subspace --local-steps 1"] {
         let home = Home::new();
@@ -38,6 +39,7 @@ fn with_one_step_per_round_members_have_their_rounds_as_steps() {
 }
 
 #[test]
+#[ignore = "longer: takes a few seconds"]
 fn the_name_of_a_file_controls_no_terminal_also_at_a_friend() {
     let (home, friend, name) = (Home::new(), Home::empty(), "\x1b[31m\rrows.csv");
     std::fs::rename(home.path("clean.csv"), home.path(name)).unwrap();

@@ -10,7 +10,7 @@ fn two_runs() -> Home {
     home.run("init --members 1 --rounds 8 --data clean.csv --model softmax", 0);
     home.run(NODE, 0);
     assert!(!home.run("status", 0).stderr.contains("ran last"));
-    home.run("init --members 1 --rounds 16 --data noisy.csv --model mlp:4 --out new.toml", 0);
+    home.run("init --members 1 --rounds 16 --data other.csv --model mlp:4 --out new.toml", 0);
     home
 }
 
@@ -22,7 +22,7 @@ fn of_two_runs_commands_take_the_last_one_and_say_so() {
     let is_new = |command: &str| {
         let said = home.run(command, 0).stderr;
         assert_eq!(said.matches("taking the run that ran last").count(), 1, "{said}");
-        assert!(said.contains("on noisy.csv"), "{command}: {said}");
+        assert!(said.contains("on other.csv"), "{command}: {said}");
         said
     };
     is_new("status");

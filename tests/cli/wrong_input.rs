@@ -235,6 +235,7 @@ fn mistakes_on_the_command_line_end_with_2() {
 }
 
 #[test]
+#[ignore = "longer: takes a few seconds"]
 fn numbers_out_of_their_range_are_refused_with_the_range() {
     let here = folder();
     let out = text(here.path()).to_owned() + "/run.toml";
@@ -308,6 +309,7 @@ fn init_keeps_an_existing_file_and_leaves_nothing_half_written() {
 }
 
 #[test]
+#[ignore = "longer: takes a few seconds"]
 fn run_files_with_mistakes_are_refused_with_the_key() {
     for (from, to, says) in [
         ("mdns = true", "mnds = true", &["mnds"][..]),
@@ -361,6 +363,7 @@ fn other_data_and_another_base_model_than_the_runs_are_refused() {
 }
 
 #[test]
+#[ignore = "longer: takes a few seconds"]
 fn a_nodes_own_numbers_are_checked() {
     let solo = Solo::new();
     for (flag, says) in [
@@ -378,6 +381,7 @@ fn a_nodes_own_numbers_are_checked() {
 }
 
 #[test]
+#[ignore = "processes: depends on the clock"]
 fn a_port_in_use_is_named() {
     let taken = TcpListener::bind("127.0.0.1:0").unwrap();
     let port = taken.local_addr().unwrap().port();
@@ -392,6 +396,7 @@ fn a_port_in_use_is_named() {
 }
 
 #[test]
+#[ignore = "longer: takes a few seconds"]
 fn a_data_directory_has_one_node_at_a_time() {
     let solo = Solo::new();
     solo.edit("minimum = 1", "minimum = 2");
@@ -408,6 +413,7 @@ fn a_data_directory_has_one_node_at_a_time() {
 
 #[cfg(unix)]
 #[test]
+#[ignore = "longer: takes a few seconds"]
 fn an_identity_that_is_open_damaged_or_unreadable_is_named_and_left_alone() {
     use std::os::unix::fs::PermissionsExt;
     let solo = Solo::new();
@@ -427,6 +433,7 @@ fn an_identity_that_is_open_damaged_or_unreadable_is_named_and_left_alone() {
 }
 
 #[test]
+#[ignore = "longer: takes a few seconds"]
 fn a_damaged_ledger_is_named_with_the_place_and_left_alone() {
     let solo = Solo::new();
     solo.train();
@@ -446,6 +453,7 @@ fn a_damaged_ledger_is_named_with_the_place_and_left_alone() {
 }
 
 #[test]
+#[ignore = "longer: takes a few seconds"]
 fn the_ledger_of_another_run_is_refused() {
     let solo = Solo::new();
     solo.train();
@@ -454,6 +462,7 @@ fn the_ledger_of_another_run_is_refused() {
 }
 
 #[test]
+#[ignore = "longer: takes a few seconds"]
 fn vector_algorithms_refuse_what_does_not_fit_them() {
     let folder = folder();
     let local = |args: &[&str], code: i32, says: &[&str]| {

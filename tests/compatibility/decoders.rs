@@ -66,6 +66,7 @@ fn search(name: &str, check: impl Fn(&[u8]), samples: &[Vec<u8>], mutations: u64
 }
 
 #[test]
+#[ignore = "longer: takes a few seconds"]
 fn spoiled_bytes_are_read_or_refused() {
     for target in &TARGETS {
         // These targets create and run a node, which is slow.
@@ -140,6 +141,7 @@ fn spoiled_ledgers_are_read_or_refused() {
 }
 
 #[test]
+#[ignore = "longer: takes a few seconds"]
 fn spoiled_run_files_are_read_or_refused() {
     let folder = crate::support::folder();
     let path = folder.path().join("run.toml");

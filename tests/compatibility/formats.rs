@@ -1,18 +1,12 @@
 //! Compares what the program writes and reads with the formats' own packages in Python.
-//!
-//! Tests without their packages are skipped. `tests/run` installs all of them.
 
-use crate::support::{
-    Running, folder, has_python, python, python_file, rumormill, run, run_command, text,
-};
+use crate::support::{Running, folder, python, python_file, rumormill, run, run_command, text};
 
 /// The page has two formats, and Prometheus names the one that it wants. A counter whose name does not fit its type is an
 /// error in the newer one, and has no type in the older one.
 #[test]
+#[ignore = "tools: needs Python"]
 fn prometheus_reads_every_metric_with_its_type() {
-    if !has_python("prometheus_client") {
-        return;
-    }
     let folder = folder();
     let args = ["local", "--nodes", "2", "--rounds", "100000", "--page", "127.0.0.1:0"];
     let running = Running::start(rumormill().args(args).env("XDG_DATA_HOME", folder.path()));
@@ -35,10 +29,8 @@ fn prometheus_reads_every_metric_with_its_type() {
 }
 
 #[test]
+#[ignore = "tools: needs Python"]
 fn tensorboard_reads_every_measurement() {
-    if !has_python("numpy, tensorboard") {
-        return;
-    }
     let folder = folder();
     let args = ["local", "--nodes", "2", "--rounds", "100", "--no-page", "--tensorboard", "curves"];
     let mut local = rumormill();
@@ -59,10 +51,8 @@ fn tensorboard_reads_every_measurement() {
 }
 
 #[test]
+#[ignore = "tools: needs Python"]
 fn graphs_of_networkx_keep_their_edges_and_weights() {
-    if !has_python("networkx") {
-        return;
-    }
     let folder = folder();
     let path = |name: &str| folder.path().join(name);
     let write = "import networkx as nx\n\
@@ -85,17 +75,14 @@ fn graphs_of_networkx_keep_their_edges_and_weights() {
 }
 
 #[test]
+#[ignore = "processes: needs Python, and takes long"]
 fn peft_and_rumormill_read_each_others_adapters() {
-    if has_python("peft") {
-        python_file("tests/compatibility/formats/peft_adapters.py", &[]);
-    }
+    python_file("tests/compatibility/formats/peft_adapters.py", &[]);
 }
 
 #[test]
+#[ignore = "tools: needs Python"]
 fn values_in_iq4_nl_are_those_of_the_gguf_package() {
-    if has_python("gguf, safetensors") {
-        let model =
-            concat!(env!("CARGO_MANIFEST_DIR"), "/../node/language/src/tests/gguf/llama.gguf");
-        python_file("tests/compatibility/formats/iq4_nl.py", &[model]);
-    }
+    let model = concat!(env!("CARGO_MANIFEST_DIR"), "/../node/language/src/tests/gguf/llama.gguf");
+    python_file("tests/compatibility/formats/iq4_nl.py", &[model]);
 }

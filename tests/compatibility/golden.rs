@@ -572,6 +572,7 @@ impl Pair {
 }
 
 #[test]
+#[ignore = "sweeps: takes long"]
 fn a_wire_that_damages_frames_neither_stops_nor_divides_two_nodes() {
     let key = Some(Keys::simulated(9).id());
     let open = Manifest { founders: Founders::Minimum(2), key, ..manifest() };

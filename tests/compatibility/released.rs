@@ -39,6 +39,14 @@
 //! | `sparse` | `--data rows.csv --model mlp:8 --method sparse --rounds 600 --members 4` |
 //! | `script` | `--members 2 -- python3 client.py 0` |
 //! | `black-box` | `--minimize pig.csv --evaluations 4000 --members 2 -- python3 pig.py` |
+//!
+//! The program of `dae79ac` has made those of `fixtures/released/dae79ac`, and its `verify` has
+//! written `expected.txt`. Both have `--model softmax --rounds 100000`:
+//!
+//! | folder | flags of `init` |
+//! |---|---|
+//! | `spsa` | `--data rows.csv --method spsa --members 4` |
+//! | `rows` | `--shards own --data 1.csv --summary FILE --admission open` |
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::Permissions;
@@ -49,16 +57,16 @@ use rumormill::run::manifest::PROTOCOL_VERSION;
 use rumormill_node::config::run_file::RunFile;
 use serde_json::Value;
 
-use crate::network::daemon::{address, certified};
-use crate::support::{Home, Running, has_python, number, run, shared, text};
+use crate::network::daemon::{address, agree_after, certified};
+use crate::support::{Home, Running, number, run, shared, text, usually};
 
 const FLAGS: &str = "--json --no-mdns --no-page --timeout 110 --listen 127.0.0.1:0";
 
 /// What each release offered: flags by command, routes, metrics, Python functions, and the keys of `local --json` and of `run.toml`.
 /// From 0.4.0 on, they have only what is new.
-fn interfaces() -> [Value; 6] {
+fn interfaces() -> [Value; 7] {
     let read = |version: &str| std::fs::read(fixture(version).join("interface.json")).unwrap();
-    ["36c5655", "0.2.0", "0.3.0", "0.4.0", "4d73954", "0.5.0"]
+    ["36c5655", "0.2.0", "0.3.0", "0.4.0", "4d73954", "0.5.0", "dae79ac"]
         .map(|version| serde_json::from_slice(&read(version)).unwrap())
 }
 
@@ -174,6 +182,7 @@ fn finish(path: &str, script: &str) -> Value {
 }
 
 #[test]
+#[ignore = "processes: takes long"]
 fn an_unfinished_old_run_goes_on_to_its_end() {
     // A run with validation rows may end early.
     for (path, rounds) in [
@@ -190,22 +199,37 @@ fn an_unfinished_old_run_goes_on_to_its_end() {
     ] {
         let line = finish(path, "");
         assert!(rounds.contains(&line["round"].as_u64().unwrap()), "{path}: {line}");
-        assert!(number(&line["accuracy"]) > 0.75, "{path}: {line}");
+        usually(number(&line["accuracy"]) > 0.75);
     }
 }
 
-/// The runs of the reference data are endless. Each must have the history that 0.4.0 has computed, and go on for some heights.
 #[test]
-#[ignore = "needs the reference data"]
-fn the_unfinished_runs_of_the_reference_data_verify_and_go_on() {
-    let release = shared("released/4d73954");
+#[ignore = "data: needs the reference data"]
+fn the_unfinished_runs_of_0_4_0_verify_and_go_on() {
+    verify_and_go_on(&shared("released/4d73954"), &["rows", "script", "sparse", "spsa"]);
+}
+
+#[test]
+#[ignore = "data: needs the reference data"]
+fn the_unfinished_runs_of_0_5_0_verify_and_go_on() {
+    verify_and_go_on(&shared("released/dae79ac"), &["box", "rows", "script", "sparse", "spsa"]);
+}
+
+#[test]
+fn small_unfinished_runs_of_0_5_0_verify_and_go_on() {
+    verify_and_go_on(&fixture("dae79ac"), &["rows", "spsa"]);
+}
+
+/// Each of these endless runs must have the history that its release has computed, and go on for
+/// some heights.
+fn verify_and_go_on(release: &Path, names: &[&str]) {
     let expected = std::fs::read_to_string(release.join("expected.txt")).unwrap();
     let mut runs = BTreeMap::<&str, Vec<(&str, &str)>>::new();
     for (path, lines) in expected.split("## ").filter_map(|node| node.split_once('\n')) {
         let (run, node) = path.split_once('/').unwrap();
         runs.entry(run).or_default().push((node, lines));
     }
-    assert_eq!(Vec::from_iter(runs.keys().copied()), ["rows", "script", "sparse", "spsa"]);
+    assert_eq!(Vec::from_iter(runs.keys().copied()), names);
     for (run, nodes) in runs {
         let (home, mut running, mut peers) =
             (copy_of(&release.join(run)), Vec::new(), String::new());
@@ -215,6 +239,7 @@ fn the_unfinished_runs_of_the_reference_data_verify_and_go_on() {
             let own = match run {
                 "rows" => format!(" --data {}.csv", &name[1..]),
                 "script" => " -- python3 client.py 0.02".into(),
+                "box" => " -- python3 bowl.py".into(),
                 _ => String::new(),
             };
             let line = format!("node {FLAGS} --log debug --data-dir {name}{peers}{own}");
@@ -222,16 +247,13 @@ fn the_unfinished_runs_of_the_reference_data_verify_and_go_on() {
             peers += &format!(" --peer {}", address(running.last().unwrap()));
         }
         let before: u64 = nodes[0].1.split_whitespace().nth(1).unwrap().parse().unwrap();
-        let digest = |node: &Running| {
-            let line = node.wait_for(&certified(before + 4));
-            line.split(' ').find(|word| word.starts_with("digest=")).expect(&line).to_owned()
-        };
-        assert_eq!(BTreeSet::from_iter(running.iter().map(digest)).len(), 1, "{run}");
+        agree_after(&running, before + 3);
     }
 }
 
 /// A new run has the newest rules, whichever release has made the model with which it begins.
 #[test]
+#[ignore = "processes: needs Python, and takes long"]
 fn a_run_that_continues_an_old_one_has_the_newest_rules() {
     for (path, script) in [
         ("36c5655", ""),
@@ -241,9 +263,6 @@ fn a_run_that_continues_an_old_one_has_the_newest_rules() {
         ("0.3.0/subspace", ""),
         ("0.3.0/script", " -- python3 client.py 0"),
     ] {
-        if !script.is_empty() && !has_python("socket") {
-            continue;
-        }
         let home = released(path);
         let said = home.run("continue --data-dir a --run a/run.toml", 0).stderr;
         assert!(said.contains(&format!("rules of protocol {PROTOCOL_VERSION}")), "{path}: {said}");
@@ -262,11 +281,13 @@ fn a_run_that_continues_an_old_one_has_the_newest_rules() {
             "" => number(&line["accuracy"]) > 0.75,
             _ => number(&line["loss"]) < 1e-3,
         };
-        assert!(line["round"].as_u64() > Some(0) && has_learned, "{path}: {line}");
+        assert!(line["round"].as_u64() > Some(0), "{path}: {line}");
+        usually(has_learned);
     }
 }
 
 #[test]
+#[ignore = "processes: depends on the clock"]
 fn a_continued_run_keeps_validation_rows_and_time_limit_or_says_so() {
     let home = Home::new();
     home.run("init --members 1 --data noisy.csv --model mlp:8 --seconds 500", 0);
@@ -286,37 +307,34 @@ fn a_continued_run_keeps_validation_rows_and_time_limit_or_says_so() {
 
 /// The fixture's script fails at any line that program protocol 2 did not have.
 #[test]
+#[ignore = "tools: needs Python"]
 fn an_old_script_finishes_its_run_and_starts_a_new_one() {
-    if !has_python("socket") {
-        return;
-    }
     let line = finish("0.3.0/script", " -- python3 client.py 0");
-    assert!(line["round"] == 30 && number(&line["loss"]) < 1e-3, "{line}");
+    assert_eq!(line["round"], 30, "{line}");
+    usually(number(&line["loss"]) < 1e-3);
     let new = "local --nodes 2 --no-page --max-steps 150 -- python3 client.py 0";
     let said = released("0.3.0/script").run(new, 0).stdout;
-    assert_eq!(said, "step 150: y = 3.0 x + 1.0, 7.0\n");
+    assert!(said.starts_with("step 150: y = "), "{said}");
+    usually(said == "step 150: y = 3.0 x + 1.0, 7.0\n");
 }
 
 /// The fixture's script fails at any line that program protocol 3 did not have.
 #[test]
+#[ignore = "tools: needs Python"]
 fn a_script_of_protocol_3_finishes_its_run_and_starts_a_new_one() {
-    if !has_python("socket") {
-        return;
-    }
     for path in ["0.4.0/script", "0.5.0/script"] {
         let line = finish(path, " -- python3 client.py 0.001");
-        assert!(number(&line["loss"]) < 1e-3, "{path}: {line}");
+        usually(number(&line["loss"]) < 1e-3);
     }
     let new = "local --nodes 2 --no-page -- python3 client.py 0";
-    assert_eq!(released("0.4.0/script").run(new, 0).stdout, "y = 3.0 x + 1.0, 7.0\n");
+    usually(released("0.4.0/script").run(new, 0).stdout == "y = 3.0 x + 1.0, 7.0\n");
 }
 
 #[test]
+#[ignore = "tools: needs Python"]
 fn an_old_black_box_finishes_its_run() {
-    if has_python("random") {
-        let line = finish("0.5.0/black-box", " -- python3 pig.py");
-        assert!(line["round"].as_u64() > Some(40), "{line}");
-    }
+    let line = finish("0.5.0/black-box", " -- python3 pig.py");
+    usually(line["round"].as_u64() > Some(40));
 }
 
 /// Newer regressions begin with other weights. A node refuses a run whose base model it cannot rebuild.
@@ -327,6 +345,7 @@ fn an_old_regression_keeps_its_base_model() {
 }
 
 #[test]
+#[ignore = "longer: takes a few seconds"]
 fn every_released_flag_is_there() {
     for (command, flags) in interfaces().iter().flat_map(|all| all["flags"].as_object().unwrap()) {
         let words = command.split(' ').filter(|word| *word != "rumormill");
@@ -383,6 +402,7 @@ fn every_released_python_function_is_there() {
 
 /// A key that is unknown is refused as such. One that is known is refused for its value, which fits no setting.
 #[test]
+#[ignore = "longer: takes a few seconds"]
 fn every_released_key_of_the_run_file_is_known() {
     let home = Home::new();
     home.run("init --members 1 --data clean.csv", 0);

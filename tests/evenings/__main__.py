@@ -1,7 +1,7 @@
 """Plays evenings of honest friends with real processes, sockets and PyTorch, and checks that joining has cost nobody.
 
 A seed draws 2 to 5 members, their speeds, evaluations, late joins and accidents, and the links (draw.py). check.py says
-what must hold. Steps are mostly sleep, so several evenings run at once. Exits with 1 if one fails.
+what must hold. Steps are mostly sleep, so several evenings run at once. Exits with 1 if too few pass.
 """
 
 import argparse
@@ -29,6 +29,7 @@ parser.add_argument("--from", dest="first", type=int, default=0, help="first see
 parser.add_argument("--seeds", type=int, default=3, help="number of seeds")
 parser.add_argument("--only", type=lambda text: list(map(int, text.split(","))), help="these seeds, such as 3,17")
 parser.add_argument("--at-once", type=int, default=8, help="evenings that run at the same time; each needs 2 GB")
+parser.add_argument("--at-least", type=int, help="number of evenings that must pass; by default all")
 args = parser.parse_args()
 if min(args.seeds, args.at_once) < 1:
     parser.error("--seeds and --at-once must be at least 1")
@@ -68,7 +69,7 @@ with ThreadPoolExecutor(args.at_once) as evenings:
 kinds = collections.Counter(kind for faults in results for kind in {fault.split(":")[0] for fault in faults})
 print(f"{results.count([])} of {len(results)} evenings pass, in {time.time() - began:.0f} s")
 if kinds:
-    sys.exit(
-        f"evenings with faults: {', '.join(f'{kind} {count}' for kind, count in kinds.items())}; logs are in {top}"
-    )
-shutil.rmtree(top)
+    print(f"evenings with faults: {', '.join(f'{kind} {count}' for kind, count in kinds.items())}; logs are in {top}")
+else:
+    shutil.rmtree(top)
+sys.exit(results.count([]) < (args.at_least or len(results)))

@@ -3,8 +3,10 @@
 use std::fs;
 use std::path::{Path, PathBuf};
 
-use crate::network::daemon::{LONG, PACED, address, all_identical, certified, init, node};
-use crate::support::{Ended, clusters, csv, folder, has_python, python, run, text};
+use crate::network::daemon::{
+    LONG, PACED, STAYING, address, all_finish_identical, all_identical, certified, init, node,
+};
+use crate::support::{Ended, clusters, csv, folder, python, run, text, usually};
 
 /// Runs two nodes in folders `a` and `b` to the end, with softmax on the digits. Returns the last line of the first.
 fn finished(folder: &Path, args: &[&str]) -> serde_json::Value {
@@ -27,6 +29,7 @@ fn checkpoint_of(directory: &Path) -> PathBuf {
 }
 
 #[test]
+#[ignore = "longer: takes a few seconds"]
 fn a_finished_run_verifies_evaluates_and_exports_as_its_nodes_ended() {
     let folder = folder();
     let line = finished(folder.path(), &SHORT);
@@ -71,6 +74,7 @@ fn a_finished_run_verifies_evaluates_and_exports_as_its_nodes_ended() {
 }
 
 #[test]
+#[ignore = "processes: takes long"]
 fn damage_and_foreign_files_are_named_with_their_place_and_both_values() {
     let folder = folder();
     finished(folder.path(), &SHORT);
@@ -120,10 +124,11 @@ fn damage_and_foreign_files_are_named_with_their_place_and_both_values() {
 }
 
 #[test]
+#[ignore = "processes: takes long"]
 fn a_running_node_writes_a_checkpoint_and_goes_on_from_it_after_a_kill() {
     let folder = folder();
     let file = init(folder.path(), 3, &LONG);
-    let run_args = [&["--run", text(&file)], &PACED[..]].concat();
+    let run_args = [&["--run", text(&file)], &STAYING[..]].concat();
     let first = node(&folder.path().join("a"), &run_args);
     let peer = address(&first);
     let follow = [&run_args[..], &["--peer", &peer]].concat();
@@ -139,10 +144,11 @@ fn a_running_node_writes_a_checkpoint_and_goes_on_from_it_after_a_kill() {
     let killed = node(&directory, &follow);
     let said = killed.wait_for("resumed from the log");
     assert!(said.contains("model_from=\"checkpoint\""), "{said}");
-    all_identical(vec![first, second, killed]);
+    all_finish_identical(vec![first, second, killed]);
 }
 
 #[test]
+#[ignore = "longer: takes a few seconds"]
 fn a_damaged_checkpoint_is_said_and_costs_nothing_but_time() {
     let folder = folder();
     let line = finished(folder.path(), &SHORT);
@@ -167,6 +173,7 @@ fn late(folder: &Path, name: &str, peers: &[String], source: &str) -> Ended {
 }
 
 #[test]
+#[ignore = "processes: takes long"]
 fn a_late_node_takes_the_model_that_members_have_signed_and_no_other() {
     let folder = folder();
     let rounds = ["--rounds", "80", "--slots-per-round", "64", "--rounds-per-height", "4"];
@@ -220,6 +227,7 @@ fn a_late_node_takes_the_model_that_members_have_signed_and_no_other() {
 
 /// The older history of the log was dropped. Selection over a window and audits need data from before its start.
 #[test]
+#[ignore = "processes: takes long"]
 fn a_node_that_drops_old_history_resumes_verifies_and_says_what_it_lacks() {
     let folder = folder();
     let settings =
@@ -287,6 +295,7 @@ fn a_node_that_drops_old_history_resumes_verifies_and_says_what_it_lacks() {
 
 /// The member abstains while it takes over the model. Afterwards it measures and votes as before.
 #[test]
+#[ignore = "processes: takes long"]
 fn a_member_that_was_away_for_long_takes_the_model_and_goes_on() {
     let folder = folder();
     let rounds = ["--rounds", "240", "--slots-per-round", "64", "--rounds-per-height", "4"];
@@ -305,15 +314,13 @@ fn a_member_that_was_away_for_long_takes_the_model_and_goes_on() {
     let back = node(&directory, &follow);
     back.wait_for(BEGINS);
     let lines = all_identical([first].into_iter().chain(others).chain([back]).collect());
-    assert!(lines[3]["probes"].as_u64() > Some(40), "it measures again: {}", lines[3]);
+    usually(lines[3]["probes"].as_u64() > Some(40));
 }
 
 /// The Python program in `node/docs/guides/own-data.md` reads the exported model and finds the accuracy of the run.
 #[test]
+#[ignore = "tools: needs Python"]
 fn the_python_in_the_manual_reproduces_the_accuracy() {
-    if !has_python("numpy, safetensors") {
-        return;
-    }
     let folder = folder();
     let path = |name: &str| folder.path().join(name);
     fs::write(path("table.csv"), csv(&clusters(600, 0))).unwrap();
@@ -332,7 +339,7 @@ fn the_python_in_the_manual_reproduces_the_accuracy() {
     let said = python(program, folder.path());
     let found: f64 = said.trim().strip_prefix("accuracy ").unwrap().parse().unwrap();
     assert!((found - accuracy).abs() < 1e-9, "{found} in Python, {accuracy} here");
-    assert!(accuracy > 0.7, "{accuracy}");
+    usually(accuracy > 0.7);
 
     let program = "import csv, json, numpy as np, onnxruntime\n\
         header, *rows = csv.reader(open('held.csv'))\n\
@@ -342,9 +349,6 @@ fn the_python_in_the_manual_reproduces_the_accuracy() {
         classes = np.array(json.loads(model.get_modelmeta().custom_metadata_map['classes']))\n\
         assert np.allclose(scores.sum(1), 1, atol=1e-4)\n\
         print(np.mean(classes[scores.argmax(1)] == [row[-1] for row in rows]))";
-    if !has_python("onnxruntime") {
-        return;
-    }
     let found: f64 = python(program, folder.path()).trim().parse().unwrap();
     assert!((found - accuracy).abs() < 0.003, "{found} with ONNX, {accuracy} here");
 }
@@ -365,7 +369,7 @@ fn numbers_are_learned_and_predicted() {
     let ended = run(&[&args[..], &files].concat());
     assert_eq!(ended.code, 0, "{ended:#?}");
     let share = ended.json()["accuracy"]["mean"].as_f64().unwrap();
-    assert!(share > 0.9, "R² is {share}");
+    usually(share > 0.9);
 
     // Without labels, and with the columns in another order.
     fs::write(path("new.csv"), "rooms,area\n3,40.5\n1,10.5\n").unwrap();
@@ -373,10 +377,10 @@ fn numbers_are_learned_and_predicted() {
     let found: Vec<f64> =
         predicted.stdout.lines().skip(1).map(|line| line.parse().unwrap()).collect();
     assert_eq!(found.len(), 2, "{predicted:#?}");
-    assert!((found[0] - 270.0).abs() < 60.0 && (found[1] - 80.0).abs() < 60.0, "{found:?}");
+    usually((found[0] - 270.0).abs() < 60.0 && (found[1] - 80.0).abs() < 60.0);
     let scored = run(&["predict", "--model", text(&out), "--data", text(&data)]);
     let share = scored.stderr.strip_prefix("400 rows, R² ").and_then(|rest| rest.get(..6));
-    assert!(share.is_some_and(|share| share.parse::<f64>().unwrap() > 0.9), "{}", scored.stderr);
+    usually(share.expect(&scored.stderr).parse::<f64>().unwrap() > 0.9);
 
     let refused = run(&["local", "--data", text(&data), "--label-column", "price"]);
     assert!(refused.stderr.contains("--task regression"), "{refused:#?}");

@@ -29,13 +29,13 @@ struct Host {
 }
 
 impl Host {
-    /// Compiles the kernels. Prints a message and returns `None` if there is no C++ compiler.
-    fn compiled() -> Option<Host> {
+    /// Compiles the kernels.
+    fn compiled() -> Host {
         Host::with_heads(8, 1)
     }
 
     /// As `compiled`, with attention for heads of `head` values that `lanes` threads share.
-    fn with_heads(head: usize, lanes: usize) -> Option<Host> {
+    fn with_heads(head: usize, lanes: usize) -> Host {
         let folder = crate::support::folder();
         let program = folder.path().join("host");
         let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("..");
@@ -58,10 +58,9 @@ impl Host {
             let Ok(output) = output else { continue };
             let said = String::from_utf8_lossy(&output.stderr);
             assert!(output.status.success(), "{compiler} refuses the kernels: {said}");
-            return Some(Host { program, _folder: folder });
+            return Host { program, _folder: folder };
         }
-        crate::support::skip("the package g++, or another compiler in CXX");
-        None
+        panic!("this test needs the package g++, or another compiler in CXX")
     }
 
     /// Runs the kernels. Returns the first array of each request afterwards, in words.
@@ -233,8 +232,9 @@ fn some_state() -> State {
 }
 
 #[test]
+#[ignore = "tools: needs a C++ compiler"]
 fn kernels_of_a_gpu_make_the_signs_of_the_pages() {
-    let Some(host) = Host::compiled() else { return };
+    let host = Host::compiled();
     // Adding a page with coefficients of 1 to zeros gives the page's signs.
     let zeros = vec![0; 70_000];
     let whole = [Part { begin: 0, end: zeros.len(), out: 0, unit: 0, lsb: 1.0, scale: 1.0 }];
@@ -255,8 +255,9 @@ fn kernels_of_a_gpu_make_the_signs_of_the_pages() {
 }
 
 #[test]
+#[ignore = "tools: needs a C++ compiler"]
 fn kernels_of_a_gpu_write_the_weights_bit_for_bit() {
-    let Some(host) = Host::compiled() else { return };
+    let host = Host::compiled();
     let state = some_state();
     let parts = parts_of(&state);
     let untouched = 123.0f32;
@@ -295,8 +296,9 @@ fn kernels_of_a_gpu_write_the_weights_bit_for_bit() {
 }
 
 #[test]
+#[ignore = "tools: needs a C++ compiler"]
 fn kernels_of_a_gpu_apply_updates_bit_for_bit() {
-    let Some(host) = Host::compiled() else { return };
+    let host = Host::compiled();
     let mut rng = KeyedRng::from_seed("rumormill v1 test", 10, 0);
     let mut state = some_state();
     let (parts, units) = (parts_of(&state), units_of(&state));
@@ -380,8 +382,9 @@ fn erf(x: f64) -> f64 {
 }
 
 #[test]
+#[ignore = "tools: needs a C++ compiler"]
 fn kernels_of_a_gpu_compute_values_and_rows_as_defined() {
-    let Some(host) = Host::compiled() else { return };
+    let host = Host::compiled();
     let mut rng = KeyedRng::from_seed("rumormill v1 test", 11, 0);
     // Widths below a warp, not a multiple of a warp, and above a block.
     for (rows, width) in [(1, 5), (11, 70), (3, 300)] {
@@ -484,8 +487,9 @@ fn kernels_of_a_gpu_compute_values_and_rows_as_defined() {
 }
 
 #[test]
+#[ignore = "tools: needs a C++ compiler"]
 fn kernels_of_a_gpu_find_losses_and_those_that_are_none() {
-    let Some(host) = Host::compiled() else { return };
+    let host = Host::compiled();
     let mut rng = KeyedRng::from_seed("rumormill v1 test", 12, 0);
     let width = 70;
     let mut logits = random(&mut rng, 9 * width);
@@ -527,9 +531,10 @@ fn kernels_of_a_gpu_find_losses_and_those_that_are_none() {
 }
 
 #[test]
+#[ignore = "tools: needs a C++ compiler"]
 fn kernels_of_a_gpu_turn_heads_and_attend_within_sequences() {
     for (head, lanes) in [(8, 1), (6, 2), (64, 2)] {
-        let Some(host) = Host::with_heads(head, lanes) else { return };
+        let host = Host::with_heads(head, lanes);
         let mut rng = KeyedRng::from_seed("rumormill v1 test", 13, head as u64);
         let (heads, key_heads) = (4, 2);
         // One sequence is longer than a block's queries. Threads that share a query and threads that do not are both
@@ -604,8 +609,9 @@ fn kernels_of_a_gpu_turn_heads_and_attend_within_sequences() {
 }
 
 #[test]
+#[ignore = "tools: needs a C++ compiler"]
 fn kernels_of_a_gpu_give_no_weight_to_a_score_that_has_overflowed() {
-    let Some(host) = Host::compiled() else { return };
+    let host = Host::compiled();
     // The score of the first key is minus infinity for both queries.
     let q = [1e30f32; 16];
     let k: Vec<f32> = [-1e30f32; 8].into_iter().chain([1.0; 8]).collect();

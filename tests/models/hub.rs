@@ -95,6 +95,7 @@ impl Hub {
 }
 
 #[test]
+#[ignore = "processes: takes long"]
 fn all_files_are_of_one_commit_and_are_asked_for_once() {
     let hub = Hub::new("", &[]);
     let offline = hub.init("@refs/pr/1", &[("HF_HUB_OFFLINE", "1")], 1);
@@ -110,6 +111,7 @@ fn all_files_are_of_one_commit_and_are_asked_for_once() {
 }
 
 #[test]
+#[ignore = "longer: takes a few seconds"]
 fn a_file_that_fails_is_not_taken_as_absent() {
     let hub = Hub::new(OPTIONAL, &[Fault::Status(503), Fault::Status(429), Fault::Status(503)]);
     assert!(hub.init("", &[], 1).stderr.contains(OPTIONAL));
@@ -118,6 +120,7 @@ fn a_file_that_fails_is_not_taken_as_absent() {
 }
 
 #[test]
+#[ignore = "processes: depends on the clock"]
 fn a_download_that_breaks_off_or_stalls_is_repeated() {
     let hub = Hub::new("model.safetensors", &[Fault::Cut, Fault::Silence]);
     hub.init("", &[("HF_HUB_DOWNLOAD_TIMEOUT", "5")], 0);

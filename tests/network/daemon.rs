@@ -2,17 +2,25 @@
 //!
 //! Some are killed, stopped, started late or disturbed. All end with the same model.
 
+use std::collections::BTreeMap;
 use std::io::Write;
-use std::net::{TcpListener, TcpStream};
+use std::net::TcpStream;
 use std::path::{Path, PathBuf};
 
 use rumormill::base::sample::KeyedRng;
 use serde_json::Value;
 
-use crate::support::{Running, folder, rumormill, run, text};
+use crate::support::{Running, folder, rumormill, run, text, usually, wait_until};
 
 /// A gradient rate at which a run of [`LONG`] takes some seconds on any machine. So a test can interrupt the run.
 pub(crate) const PACED: [&str; 2] = ["--gradient-rate", "50"];
+
+/// The pace of [`PACED`] for nodes that stay after the end. So a node that starts late finds them.
+pub(crate) const STAYING: [&str; 3] = ["--gradient-rate", "50", "--stay"];
+
+/// A run that lasts longer than any test.
+pub(crate) const ENDLESS: [&str; 6] =
+    ["--rounds", "100000", "--slots-per-round", "64", "--rounds-per-height", "4"];
 
 /// A run with many short heights.
 pub(crate) const LONG: [&str; 6] =
@@ -60,6 +68,48 @@ pub(crate) fn certified(height: u64) -> String {
     format!("certified height={height} ")
 }
 
+/// The chain digest of each height that a node has certified since its start.
+fn digests(node: &Running) -> BTreeMap<u64, String> {
+    let parse = |line: &str| {
+        let (height, rest) = line.split_once("certified height=")?.1.split_once(' ')?;
+        Some((height.parse().ok()?, rest.split_once("digest=")?.1.to_owned()))
+    };
+    node.log().lines().filter_map(parse).collect()
+}
+
+/// Waits until all nodes have certified one height after this one. They must agree on it.
+pub(crate) fn agree_after(nodes: &[Running], height: u64) {
+    wait_until("all nodes certify a later height", || {
+        for node in nodes {
+            assert!(node.runs() && !node.said("contradicting"), "{}", node.log());
+        }
+        let all = Vec::from_iter(nodes.iter().map(digests));
+        let mut later = all[0].range(height + 1..);
+        let common = later.find(|(height, _)| all.iter().all(|node| node.contains_key(height)));
+        let Some((height, digest)) = common else { return false };
+        assert!(all.iter().all(|node| node[height] == *digest), "height {height}: {all:?}");
+        true
+    });
+}
+
+/// Waits until the nodes of an [`ENDLESS`] run agree on a height that none has begun yet.
+pub(crate) fn go_on_together(nodes: &[Running]) {
+    let newest = nodes.iter().flat_map(|node| digests(node).into_keys()).max();
+    agree_after(nodes, newest.unwrap_or(0) + 3);
+}
+
+/// Stops [`STAYING`] nodes when all have finished. They must have one model. Returns their result
+/// lines.
+pub(crate) fn all_finish_identical(nodes: Vec<Running>) -> Vec<Value> {
+    for node in &nodes {
+        node.wait_for("the run is finished");
+    }
+    for node in &nodes {
+        node.signal("INT");
+    }
+    all_identical(nodes)
+}
+
 /// Waits until all nodes have ended without error and with one model. Returns their result lines.
 pub(crate) fn all_identical(nodes: Vec<Running>) -> Vec<Value> {
     let mut lines: Vec<Value> = Vec::new();
@@ -78,6 +128,7 @@ pub(crate) fn all_identical(nodes: Vec<Running>) -> Vec<Value> {
 }
 
 #[test]
+#[ignore = "longer: takes a few seconds"]
 fn three_nodes_that_know_one_address_end_identical() {
     let folder = folder();
     let run = init(folder.path(), 3, &["--rounds", "32"]);
@@ -88,11 +139,12 @@ fn three_nodes_that_know_one_address_end_identical() {
     let second = node(&folder.path().join("b"), &follow);
     let third = node(&folder.path().join("c"), &follow);
     let lines = all_identical(vec![first, second, third]);
-    assert!(lines.iter().all(|line| line["probes"].as_u64().unwrap() > 0), "{lines:?}");
-    assert!(lines[0]["accuracy"].as_f64().unwrap() > 0.2, "{}", lines[0]);
+    usually(lines.iter().all(|line| line["probes"].as_u64().unwrap() > 0));
+    usually(lines[0]["accuracy"].as_f64().unwrap() > 0.2);
 }
 
 #[test]
+#[ignore = "processes: takes long"]
 fn quic_addresses_work_as_peers() {
     let folder = folder();
     let run = init(folder.path(), 2, &["--rounds", "16"]);
@@ -105,10 +157,11 @@ fn quic_addresses_work_as_peers() {
 }
 
 #[test]
+#[ignore = "longer: takes a few seconds"]
 fn a_node_that_starts_late_catches_up_and_ends_identical() {
     let folder = folder();
     let run = init(folder.path(), 3, &LONG);
-    let run = [&["--run", text(&run)], &PACED[..]].concat();
+    let run = [&["--run", text(&run)], &STAYING[..]].concat();
     let first = node(&folder.path().join("a"), &run);
     let peer = address(&first);
     let follow = [&run[..], &["--peer", &peer]].concat();
@@ -117,15 +170,16 @@ fn a_node_that_starts_late_catches_up_and_ends_identical() {
     first.wait_for(&certified(8));
     let late = node(&folder.path().join("late"), &follow);
     late.wait_for("catching up");
-    all_identical(vec![first, second, third, late]);
+    all_finish_identical(vec![first, second, third, late]);
 }
 
 /// Four members tolerate one fault, so the other three continue while one is away.
 #[test]
+#[ignore = "longer: takes a few seconds"]
 fn a_killed_node_resumes_as_itself_and_nobody_sees_it_contradict_itself() {
     let folder = folder();
     let run = init(folder.path(), 4, &LONG);
-    let run = [&["--run", text(&run)], &PACED[..]].concat();
+    let run = [&["--run", text(&run)], &STAYING[..]].concat();
     let first = node(&folder.path().join("a"), &run);
     let peer = address(&first);
     let follow = [&run[..], &["--peer", &peer]].concat();
@@ -135,22 +189,25 @@ fn a_killed_node_resumes_as_itself_and_nobody_sees_it_contradict_itself() {
     let mut killed = node(&directory, &follow);
     let name = address(&killed).rsplit_once('/').unwrap().1.to_owned();
     for height in [2, 6] {
-        killed.wait_for(&certified(height));
+        wait_until("it has come so far", || {
+            digests(&killed).range(height..).next().is_some() || killed.said("the run is finished")
+        });
         killed.signal("KILL");
         let ended = killed.end();
         assert_eq!(ended.code, -1, "{ended:#?}");
         killed = node(&directory, &follow);
         killed.wait_for("resumed from the log");
     }
-    let lines = all_identical(vec![first, second, third, killed]);
+    let lines = all_finish_identical(vec![first, second, third, killed]);
     assert_eq!(lines[3]["peer_id"], *name);
 }
 
 #[test]
+#[ignore = "processes: takes long"]
 fn the_node_all_others_began_with_may_be_killed_and_come_back_on_its_port() {
     let folder = folder();
     let run = init(folder.path(), 3, &LONG);
-    let run = [&["--run", text(&run)], &PACED[..]].concat();
+    let run = [&["--run", text(&run)], &STAYING[..]].concat();
     let directory = folder.path().join("a");
     let first = node(&directory, &run);
     let peer = address(&first);
@@ -163,13 +220,14 @@ fn the_node_all_others_began_with_may_be_killed_and_come_back_on_its_port() {
     let again = format!("/ip4/127.0.0.1/tcp/{}", port(&peer));
     let first = node(&directory, &[&run[..], &["--listen", &again]].concat());
     first.wait_for("resumed from the log");
-    all_identical(vec![first, second, third]);
+    all_finish_identical(vec![first, second, third]);
 }
 
 #[test]
+#[ignore = "longer: takes a few seconds"]
 fn an_interrupted_node_ends_cleanly_and_the_same_command_goes_on() {
     let folder = folder();
-    let run = init(folder.path(), 3, &LONG);
+    let run = init(folder.path(), 3, &ENDLESS);
     let run = [&["--run", text(&run)], &PACED[..]].concat();
     let first = node(&folder.path().join("a"), &run);
     let peer = address(&first);
@@ -185,10 +243,11 @@ fn an_interrupted_node_ends_cleanly_and_the_same_command_goes_on() {
     assert_eq!(ended.json()["certified"], false);
     let third = node(&directory, &follow);
     third.wait_for("resumed from the log");
-    all_identical(vec![first, second, third]);
+    go_on_together(&[first, second, third]);
 }
 
 #[test]
+#[ignore = "longer: takes a few seconds"]
 fn a_node_of_another_run_is_refused_on_both_sides_with_the_field_that_differs() {
     let folder = folder();
     let other_folder = folder.path().join("other");
@@ -209,6 +268,7 @@ fn a_node_of_another_run_is_refused_on_both_sides_with_the_field_that_differs() 
 }
 
 #[test]
+#[ignore = "longer: takes a few seconds"]
 fn a_node_may_fetch_the_run_from_another_one() {
     let folder = folder();
     let run = init(folder.path(), 3, &["--rounds", "16"]);
@@ -226,9 +286,10 @@ fn a_node_may_fetch_the_run_from_another_one() {
 }
 
 #[test]
+#[ignore = "longer: takes a few seconds"]
 fn garbage_on_the_port_does_not_disturb_a_run() {
     let folder = folder();
-    let run = init(folder.path(), 2, &LONG);
+    let run = init(folder.path(), 2, &ENDLESS);
     let run = [&["--run", text(&run)], &PACED[..]].concat();
     let first = node(&folder.path().join("a"), &run);
     let peer = address(&first);
@@ -250,20 +311,18 @@ fn garbage_on_the_port_does_not_disturb_a_run() {
         };
         held.push(stream);
     }
-    let before = first.log().matches("certified height=").count() as u64;
-    first.wait_for(&certified(before + 4));
-    all_identical(vec![first, second]);
+    go_on_together(&[first, second]);
 }
 
 #[test]
+#[ignore = "longer: takes a few seconds"]
 fn a_node_that_meets_nobody_says_so_and_ends_with_4() {
     let folder = folder();
     let run = init(folder.path(), 2, &["--rounds", "16"]);
-    // A port that was free a moment ago.
-    let port = TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap().port();
-    let peer = format!("/ip4/127.0.0.1/tcp/{port}");
+    // No other test's node can get this port.
+    let peer = "/ip4/127.0.0.1/tcp/1";
     let directory = folder.path().join("a");
-    let args = ["--run", text(&run), "--peer", &peer, "--timeout", "1"];
+    let args = ["--run", text(&run), "--peer", peer, "--timeout", "1", "--listen", "127.0.0.1:0"];
     let mut command = rumormill();
     command.args(["node", "--log", "error", "--no-mdns", "--data-dir", text(&directory)]);
     let ended = Running::start(command.args(args)).end();

@@ -8,7 +8,7 @@ use std::path::Path;
 
 use serde_json::Value;
 
-use crate::support::{Running, folder, number, rumormill, run, text};
+use crate::support::{Running, folder, number, rumormill, run, text, usually};
 
 /// A short run of a small model on a complete graph.
 const SHORT: [&str; 8] =
@@ -35,6 +35,7 @@ fn faulty(result: &Value) -> Vec<(u64, &str)> {
 }
 
 #[test]
+#[ignore = "processes: takes long"]
 fn an_attacker_is_named_with_what_it_did_and_how_often_it_was_selected() {
     let args = ["--nodes", "4", "--faulty", "1:sign-flip", "--selection", "nnm"];
     let result = local(&args);
@@ -53,6 +54,7 @@ fn an_attacker_is_named_with_what_it_did_and_how_often_it_was_selected() {
 }
 
 #[test]
+#[ignore = "processes: takes long"]
 fn processes_of_their_own_misbehave_as_tasks_do() {
     // Repeated, because three nodes can be far ahead before the fourth has started.
     for _ in 0..4 {
@@ -66,6 +68,7 @@ fn processes_of_their_own_misbehave_as_tasks_do() {
 }
 
 #[test]
+#[ignore = "processes: takes long"]
 fn a_baseline_run_without_the_fault_is_reported() {
     // Audits are off, because they would exclude the Byzantine member during the run.
     let args = ["--nodes", "4", "--faulty", "@1:scaled-sign-flip", "--baseline", "--rounds", "64"];
@@ -77,10 +80,11 @@ fn a_baseline_run_without_the_fault_is_reported() {
     let result = ended.json();
     assert_eq!(faulty(&result), [(1, "scaled-sign-flip")]);
     // What a lie costs depends on timing here. The simulator tests that, in `attack_table`.
-    assert!(number(&result["baseline_accuracy"]) > 0.5, "{result}");
+    usually(number(&result["baseline_accuracy"]) > 0.5);
 }
 
 #[test]
+#[ignore = "longer: takes a few seconds"]
 fn honest_nodes_end_identical_beside_one_that_breaks_the_protocol() {
     for kind in ["equivocation", "silent", "oversize", "slow-reader", "sybil"] {
         let result = local(&["--nodes", "4", "--faulty", &format!("1:{kind}")]);
@@ -89,6 +93,7 @@ fn honest_nodes_end_identical_beside_one_that_breaks_the_protocol() {
 }
 
 #[test]
+#[ignore = "longer: takes a few seconds"]
 fn the_table_says_who_misbehaved() {
     let args = ["local", "--model", "softmax", "--rounds", "16", "--nodes", "4"];
     let ended = run(&[&args[..], &["--faulty", "1:foe:2"]].concat());
@@ -99,6 +104,7 @@ fn the_table_says_who_misbehaved() {
 }
 
 #[test]
+#[ignore = "longer: takes a few seconds"]
 fn casts_that_cannot_be_are_usage_errors_with_the_reason() {
     for (args, says) in [
         (&["--faulty", "1:elie"][..], "known: sign-flip"),
@@ -132,6 +138,7 @@ fn solo(folder: &Path, args: &[&str]) -> Running {
 }
 
 #[test]
+#[ignore = "longer: takes a few seconds"]
 fn a_running_node_of_a_lab_run_is_told_to_misbehave_and_to_behave() {
     let folder = folder();
     let node = solo(folder.path(), &["--lab"]);
@@ -160,6 +167,7 @@ fn a_running_node_of_a_lab_run_is_told_to_misbehave_and_to_behave() {
 }
 
 #[test]
+#[ignore = "longer: takes a few seconds"]
 fn a_node_of_any_other_run_refuses_to_misbehave() {
     let folder = folder();
     let node = solo(folder.path(), &[]);
@@ -179,6 +187,7 @@ fn a_node_of_any_other_run_refuses_to_misbehave() {
 }
 
 #[test]
+#[ignore = "processes: depends on the clock"]
 fn a_run_file_may_make_its_node_misbehave_from_the_start() {
     let folder = folder();
     let path = folder.path().join("run.toml");

@@ -49,8 +49,9 @@ fn started(network: &Network, hosts: usize, rounds: &str) -> Run {
 }
 
 #[test]
+#[ignore = "networks: needs root"]
 fn hosts_find_each_other_and_a_cut_network_goes_on_where_the_majority_is() {
-    let Some(network) = Network::new("c", |network| network.two_switches(5, 3)) else { return };
+    let network = Network::new("c", |network| network.two_switches(5, 3));
     let Run { _folder, directories, nodes } = started(&network, 5, "160");
     for node in &nodes {
         node.wait_for("found a peer");
@@ -77,6 +78,7 @@ fn hosts_find_each_other_and_a_cut_network_goes_on_where_the_majority_is() {
 }
 
 #[test]
+#[ignore = "networks: needs root"]
 fn hosts_that_lose_packets_end_identical() {
     let lossy = |network: &mut Network| {
         network.two_switches(3, 2)?;
@@ -87,13 +89,14 @@ fn hosts_that_lose_packets_end_identical() {
             network.rules(&format!("h{index}"), rules)
         })
     };
-    let Some(network) = Network::new("l", lossy) else { return };
+    let network = Network::new("l", lossy);
     let Run { _folder, nodes, .. } = started(&network, 3, "48");
     all_identical(nodes);
 }
 
 /// Docker gives every host the same address. Both nodes use the same port, too.
 #[test]
+#[ignore = "networks: needs root"]
 fn a_restarted_node_is_found_where_it_was_although_all_hosts_share_an_address() {
     let with_docker = |network: &mut Network| {
         network.two_switches(2, 1)?;
@@ -109,7 +112,7 @@ fn a_restarted_node_is_found_where_it_was_although_all_hosts_share_an_address() 
         }
         Ok(())
     };
-    let Some(network) = Network::new("d", with_docker) else { return };
+    let network = Network::new("d", with_docker);
     let folder = folder();
     let path = init(&folder, 2, "240");
     let directories = ["a", "b"].map(|name| text(&folder.path().join(name)).to_owned());
@@ -136,8 +139,9 @@ fn a_restarted_node_is_found_where_it_was_although_all_hosts_share_an_address() 
 }
 
 #[test]
+#[ignore = "networks: needs root"]
 fn a_laptop_that_slept_goes_on() {
-    let Some(network) = Network::new("s", |network| network.two_switches(3, 2)) else { return };
+    let network = Network::new("s", |network| network.two_switches(3, 2));
     // The others go on meanwhile, and must not come to the end.
     let Run { _folder, nodes, .. } = started(&network, 3, "480");
     nodes[2].wait_for("certified height=3 ");
@@ -151,6 +155,7 @@ fn a_laptop_that_slept_goes_on() {
 }
 
 #[test]
+#[ignore = "networks: needs root"]
 fn hosts_with_ipv6_only_find_each_other() {
     let six = |network: &mut Network| {
         network.switch("sw")?;
@@ -160,12 +165,13 @@ fn hosts_with_ipv6_only_find_each_other() {
         }
         Ok(())
     };
-    let Some(network) = Network::new("v", six) else { return };
+    let network = Network::new("v", six);
     let Run { _folder, nodes, .. } = started(&network, 2, "48");
     all_identical(nodes);
 }
 
 #[test]
+#[ignore = "networks: needs root"]
 fn without_multicast_a_node_says_what_to_do_and_that_works() {
     let silent = |network: &mut Network| {
         network.two_switches(2, 1)?;
@@ -177,7 +183,7 @@ fn without_multicast_a_node_says_what_to_do_and_that_works() {
             network.rules(host, rules)
         })
     };
-    let Some(network) = Network::new("m", silent) else { return };
+    let network = Network::new("m", silent);
     let folder = folder();
     let path = init(&folder, 2, "48");
     let [a, b] = ["a", "b"].map(|name| text(&folder.path().join(name)).to_owned());
@@ -243,14 +249,16 @@ fn two_homes(network: &Network, ends_relay: bool) {
 }
 
 #[test]
+#[ignore = "networks: needs root"]
 fn two_homes_meet_through_a_relay_and_go_on_without_it() {
-    let Some(network) = Network::new("h", |network| network.homes("")) else { return };
+    let network = Network::new("h", |network| network.homes(""));
     two_homes(&network, true);
 }
 
 /// Each connection gets another port at these routers, so no direct connection is possible.
 #[test]
+#[ignore = "networks: needs root"]
 fn a_relay_carries_a_run_if_no_direct_connection_is_possible() {
-    let Some(network) = Network::new("r", |network| network.homes("fully-random")) else { return };
+    let network = Network::new("r", |network| network.homes("fully-random"));
     two_homes(&network, false);
 }

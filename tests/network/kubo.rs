@@ -6,7 +6,7 @@ use std::process::Command;
 use serde_json::{Value, json};
 
 use super::namespaces::{Network, does};
-use crate::support::{Running, folder, rumormill, skip, text, wait_until};
+use crate::support::{Running, folder, rumormill, text, wait_until};
 
 /// A server: bootstrap node, server of the DHT, and relay with kubo's limits.
 pub(super) struct Server {
@@ -48,8 +48,8 @@ fn init(repository: &Path, is_rsa: bool, bootstrap: &[String], relay: &Value) ->
 }
 
 impl Internet {
-    /// Homes `h1`, `h2`, …, each with the way in which its router chooses ports. `None` if this machine lacks something.
-    pub(super) fn new(tag: &str, servers: usize, homes: &[&str]) -> Option<Internet> {
+    /// Homes `h1`, `h2`, …, each with the way in which its router chooses ports.
+    pub(super) fn new(tag: &str, servers: usize, homes: &[&str]) -> Internet {
         Internet::with_relays(tag, servers, homes, &json!({}))
     }
 
@@ -59,11 +59,7 @@ impl Internet {
         servers: usize,
         homes: &[&str],
         relay: &Value,
-    ) -> Option<Internet> {
-        if does("ipfs", &["--version"]).and_then(|_| does("dnsmasq", &["--version"])).is_err() {
-            skip("the programs ipfs (kubo) and dnsmasq");
-            return None;
-        }
+    ) -> Internet {
         let network = Network::new(tag, |network| {
             network.switch("inet")?;
             network.public_host("dns", NAME_SERVER)?;
@@ -71,7 +67,7 @@ impl Internet {
             (1..=servers)
                 .try_for_each(|n| network.public_host(&format!("p{n}"), &format!("11.{n}.0.1")))?;
             (1..).zip(homes).try_for_each(|(n, ports)| network.home(&format!("h{n}"), n, ports))
-        })?;
+        });
         let (folder, mut first) = (folder(), Vec::new());
         let start = |number: usize| {
             let repository = folder.path().join(format!("p{number}"));
@@ -99,7 +95,7 @@ impl Internet {
         std::fs::write(folder.path().join("resolv.conf"), format!("nameserver {NAME_SERVER}\n"))
             .unwrap();
         let bootstrap = format!("/dnsaddr/bootstrap.example/p2p/{id}");
-        Some(Internet { servers, _names, bootstrap, folder, network })
+        Internet { servers, _names, bootstrap, folder, network }
     }
 
     /// A path for a test's files.

@@ -49,6 +49,7 @@ fn slow_line(port: u16) -> u16 {
 }
 
 #[test]
+#[ignore = "processes: takes long"]
 fn a_friend_gets_data_and_a_late_model_at_100_kbit_per_second() {
     let home = Home::new();
     std::fs::write(home.path("long.csv"), csv(&clusters(6500, 0))).unwrap();
@@ -72,6 +73,7 @@ fn a_friend_gets_data_and_a_late_model_at_100_kbit_per_second() {
 }
 
 #[test]
+#[ignore = "processes: takes long"]
 fn a_second_friend_gets_a_part_of_the_data_from_the_first() {
     let home = Home::new();
     std::fs::write(home.path("long.csv"), csv(&clusters(170_000, 0))).unwrap();
@@ -88,6 +90,7 @@ fn a_second_friend_gets_a_part_of_the_data_from_the_first() {
 }
 
 #[test]
+#[ignore = "processes: takes long"]
 fn a_node_without_traffic_follows_and_decides_also_after_a_restart() {
     follows_without_traffic("subspace");
     follows_without_traffic("sparse");
@@ -125,6 +128,7 @@ fn follows_without_traffic(method: &str) {
 }
 
 #[test]
+#[ignore = "processes: takes long"]
 fn a_run_without_end_rests_and_says_so_before() {
     let home = Home::new();
     home.run("init --members 1 --data clean.csv --rounds 1000000000", 0);

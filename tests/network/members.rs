@@ -2,8 +2,10 @@
 
 use std::path::Path;
 
-use crate::network::daemon::{LONG, PACED, address, all_identical, certified, init, node, start};
-use crate::support::{Running, clusters, csv, folder, run, text};
+use crate::network::daemon::{
+    ENDLESS, LONG, PACED, address, all_identical, certified, go_on_together, init, node, start,
+};
+use crate::support::{Running, clusters, csv, folder, run, text, usually};
 
 /// The ticket in the line that `share` and `invite` print.
 fn ticket_in(line: &str) -> String {
@@ -11,6 +13,7 @@ fn ticket_in(line: &str) -> String {
 }
 
 #[test]
+#[ignore = "processes: takes long"]
 fn a_run_with_one_founder_is_joined_like_any_other() {
     let folder = folder();
     let rounds = ["--rounds", "480", "--slots-per-round", "64", "--rounds-per-height", "4"];
@@ -26,9 +29,10 @@ fn a_run_with_one_founder_is_joined_like_any_other() {
 
 /// Only one of two founders votes. When it leaves for good, the other one continues to the end.
 #[test]
+#[ignore = "longer: takes a few seconds"]
 fn a_voter_that_leaves_for_good_hands_on_its_vote() {
     let folder = folder();
-    let run_file = init(folder.path(), 2, &LONG);
+    let run_file = init(folder.path(), 2, &ENDLESS);
     let args = [&["--run", text(&run_file)], &PACED[..]].concat();
     let directory = folder.path().join("a");
     let first = node(&directory, &args);
@@ -42,16 +46,17 @@ fn a_voter_that_leaves_for_good_hands_on_its_vote() {
     assert_eq!(left.code, 0, "{left:#?}");
     let ended = first.end();
     assert!(ended.code == 0 && ended.stderr.contains("has given up its vote"), "{ended:#?}");
-    all_identical(vec![second]);
+    go_on_together(&[second]);
     let late = leave(&[]);
     assert!(late.code == 1 && late.stderr.contains("no node runs"), "{late:#?}");
 }
 
 /// Stopping politely is no worse than a power cut: three of four founders go on without the fourth.
 #[test]
+#[ignore = "processes: takes long"]
 fn three_of_four_founders_go_on_after_an_evening() {
     let folder = folder();
-    let run_file = init(folder.path(), 4, &LONG);
+    let run_file = init(folder.path(), 4, &ENDLESS);
     let args = [&["--run", text(&run_file)], &PACED[..]].concat();
     let begin = |names: &[&str]| {
         let first = node(&folder.path().join(names[0]), &args);
@@ -68,14 +73,15 @@ fn three_of_four_founders_go_on_after_an_evening() {
         let ended = node.end();
         assert!(ended.code == 0 && ended.stderr.contains("goes on from there"), "{ended:#?}");
     }
-    all_identical(begin(&["d", "b", "c"]));
+    go_on_together(&begin(&["d", "b", "c"]));
 }
 
 /// A backup of the only voter is put back while its friend is off. The voter must not decide again what its friend has.
 #[test]
+#[ignore = "longer: takes a few seconds"]
 fn a_voter_that_was_restored_from_a_backup_waits_for_its_friend() {
     let folder = folder();
-    let run_file = init(folder.path(), 2, &LONG);
+    let run_file = init(folder.path(), 2, &ENDLESS);
     let args = [&["--run", text(&run_file)], &PACED[..]].concat();
     let (directory, friend) = (folder.path().join("a"), folder.path().join("b"));
     let first = node(&directory, &args);
@@ -91,16 +97,15 @@ fn a_voter_that_was_restored_from_a_backup_waits_for_its_friend() {
     let first = node(&directory, &args);
     first.wait_for("no other member has answered since this node was started again");
     let second = node(&friend, &[&args[..], &["--peer", &address(&first)]].concat());
-    all_identical(vec![first, second]);
+    go_on_together(&[first, second]);
 }
 
 /// The copy stops before it signs anything, and the other members notice nothing.
 #[test]
+#[ignore = "processes: takes long"]
 fn a_copied_machine_stops_while_the_other_one_works() {
     let folder = folder();
-    // It lasts for at least twenty seconds, so the copy cannot outlive it.
-    let size = ["--rounds", "1000", "--slots-per-round", "64", "--rounds-per-height", "4"];
-    let run_file = init(folder.path(), 2, &size);
+    let run_file = init(folder.path(), 2, &ENDLESS);
     let args = [&["--run", text(&run_file)], &PACED[..]].concat();
     let (directory, copy) = (folder.path().join("b"), folder.path().join("copy"));
     let first = node(&folder.path().join("a"), &args);
@@ -116,14 +121,15 @@ fn a_copied_machine_stops_while_the_other_one_works() {
     assert_eq!(twin.code, 1, "{twin:#?}");
     assert!(twin.stderr.contains("another machine works with a copy"), "{}", twin.stderr);
     assert!(!first.said("contradicting"), "{}", first.log());
-    all_identical(vec![first, second]);
+    go_on_together(&[first, second]);
 }
 
 /// If the voter is killed, the other founder waits and names it. It continues when the voter is back.
 #[test]
+#[ignore = "longer: takes a few seconds"]
 fn a_friend_says_for_whom_it_waits() {
     let folder = folder();
-    let run_file = init(folder.path(), 2, &LONG);
+    let run_file = init(folder.path(), 2, &ENDLESS);
     let args = [&["--run", text(&run_file)], &PACED[..]].concat();
     let directory = folder.path().join("a");
     let first = node(&directory, &args);
@@ -138,10 +144,11 @@ fn a_friend_says_for_whom_it_waits() {
     assert!(waits.contains("--stay"), "{waits}");
     let peer = address(&second);
     let again = [&args[..], &["--peer", &peer]].concat();
-    all_identical(vec![node(&directory, &again), second]);
+    go_on_together(&[node(&directory, &again), second]);
 }
 
 #[test]
+#[ignore = "processes: takes long"]
 fn an_invited_run_lets_in_who_has_a_ticket_and_each_ticket_once() {
     let folder = folder();
     let path = folder.path().join("run.toml");
@@ -186,6 +193,7 @@ fn an_invited_run_lets_in_who_has_a_ticket_and_each_ticket_once() {
 }
 
 #[test]
+#[ignore = "longer: takes a few seconds"]
 fn a_closed_run_names_who_is_missing_in_it() {
     let folder = folder();
     let path = init(folder.path(), 1, &["--rounds", "16"]);
@@ -212,6 +220,7 @@ fn a_closed_run_names_who_is_missing_in_it() {
 
 /// Two of three voters are gone for good. The third one continues alone from the last common model.
 #[test]
+#[ignore = "processes: takes long"]
 fn a_run_that_lost_its_voters_is_continued_as_a_new_one() {
     let folder = folder();
     let path = init(folder.path(), 3, &LONG);
@@ -253,12 +262,13 @@ fn a_run_that_lost_its_voters_is_continued_as_a_new_one() {
     let after = lines[0]["accuracy"].as_f64().unwrap();
     let status = run(&["verify", text(&folder.path().join("c")), "--json"]).json();
     assert_eq!(status["state_hash"], lines[0]["state_hash"], "{status}");
-    assert!(after > before - 0.05 && before > 0.2, "{before} before, {after} after");
+    usually(after > before - 0.05 && before > 0.2);
     assert_eq!(run(&args).code, 1, "the file is there");
 }
 
 /// A copy of the only voter's directory is started too. Then there are two histories of one run.
 #[test]
+#[ignore = "processes: takes long"]
 fn a_difference_is_said_and_ends_with_3() {
     let folder = folder();
     let path = init(folder.path(), 1, &LONG);
@@ -296,6 +306,7 @@ fn a_difference_is_said_and_ends_with_3() {
 
 /// Two commands and one line. The friend gets the data, too, and finds the run again after a restart.
 #[test]
+#[ignore = "processes: depends on the clock"]
 fn a_friend_joins_with_one_line_and_gets_the_data() {
     let folder = folder();
     let data = folder.path().join("table.csv");

@@ -1,13 +1,13 @@
 //! Hosts for tests: network namespaces with switches, cables and routers between them.
 //!
-//! They need permission to create namespaces (root and `ip`), and `nft` for routers and firewalls. Otherwise a test prints a message
-//! and is skipped. No namespace has a route out, so no packet leaves them, although some addresses look public.
+//! They need permission to create namespaces (root and `ip`), and `nft` for routers and firewalls.
+//! No namespace has a route out, so no packet leaves them, although some addresses look public.
 
 use std::process::{Command, Output, Stdio};
 
 use serde_json::Value;
 
-use crate::support::{Running, rumormill, skip};
+use crate::support::{Running, rumormill};
 
 /// Runs a program. Returns its output, or an error if it fails.
 pub(super) fn does(program: &str, args: &[&str]) -> Result<String, String> {
@@ -33,21 +33,11 @@ pub(crate) struct Network {
 
 impl Network {
     /// Builds a network.
-    ///
-    /// Prints a message and returns `None` if this machine does not allow it.
-    pub(crate) fn new(
-        tag: &str,
-        build: impl Fn(&mut Network) -> Result<(), String>,
-    ) -> Option<Network> {
+    pub(crate) fn new(tag: &str, build: impl Fn(&mut Network) -> Result<(), String>) -> Network {
         let tag = format!("rm{}{tag}", std::process::id());
         let mut network = Network { tag, names: Vec::new() };
-        match build(&mut network) {
-            Ok(()) => Some(network),
-            Err(problem) => {
-                skip(&format!("root, and the packages iproute2 and nftables ({problem})"));
-                None
-            }
-        }
+        build(&mut network).expect("this test needs root, and the packages iproute2 and nftables");
+        network
     }
 
     pub(crate) fn namespace(&self, name: &str) -> String {

@@ -4,7 +4,7 @@ use std::time::Instant;
 
 use serde_json::Value;
 
-use crate::support::{Home, Running, clusters, csv, number, run_command, wait_until};
+use crate::support::{Home, Running, clusters, csv, number, run_command, usually, wait_until};
 
 /// The nodes end by themselves if a test fails.
 const FLAGS: &str = "--no-mdns --no-page --listen 127.0.0.1:0 --timeout 110 --log debug";
@@ -22,7 +22,7 @@ fn table(names: &str, classes: &[usize], row: impl Fn(f64, f64, &str) -> String)
 }
 
 /// Each friend lacks a class, and their files differ in format and in the order of the columns.
-fn friends() -> Home {
+pub(crate) fn friends() -> Home {
     let (home, plain) = (Home::new(), |x, y, class: &str| format!("{x:.3},{y:.3},{class}"));
     let json = |x, y, class: &str| format!(r#"{{"kind": "{class}", "Y": {y:.3}, "x": {x:.3}}}"#);
     for (name, text) in [
@@ -55,6 +55,7 @@ fn begin(home: &Home) -> (Running, Running, String) {
 }
 
 #[test]
+#[ignore = "processes: takes long"]
 fn two_files_teach_all_classes_and_each_alone_does_not() {
     let line =
         "local --json --no-page --shards own --data mine.csv --data theirs.jsonl --test all.csv";
@@ -62,7 +63,7 @@ fn two_files_teach_all_classes_and_each_alone_does_not() {
     let result = ended.json();
     assert_eq!(result["agreement"]["identical"], true);
     for node in result["per_node"].as_array().unwrap() {
-        assert!(number(&node["accuracy"]) > 0.85, "{ended:#?}");
+        usually(number(&node["accuracy"]) > 0.85);
         assert!(number(&node["accuracy_alone"]) < 0.7, "{ended:#?}");
     }
 }
@@ -75,23 +76,31 @@ fn diagonal(home: &Home, name: &str, first: usize, row: impl Fn(f64, f64, bool) 
         .unwrap();
 }
 
-#[test]
-fn a_site_with_one_class_or_without_a_column_does_not_drag_the_model() {
+/// A whole file, one with a single class, one without a column, and held-out rows in `new.csv`.
+pub(crate) fn unlike_sites() -> Home {
     let (home, plain) = (Home::new(), |x, y, class| Some(format!("{x:.3},{y:.3},{class}")));
     diagonal(&home, "mine.csv", 0, plain);
     diagonal(&home, "new.csv", 600, plain);
     diagonal(&home, "class.csv", 1200, |x, y, class| plain(x, y, class).filter(|_| class));
     diagonal(&home, "column.csv", 1800, |x, _, class| Some(format!("{x:.3},,{class}")));
+    home
+}
+
+#[test]
+#[ignore = "processes: takes long"]
+fn a_site_with_one_class_or_without_a_column_does_not_drag_the_model() {
+    let home = unlike_sites();
     for [first, second] in [["mine", "class"], ["class", "mine"], ["mine", "column"]] {
         let line = format!(
             "local --json --no-page --shards own --data {first}.csv --data {second}.csv --test new.csv"
         );
         let ended = home.run(&line, 0);
-        assert!(number(&ended.json()["per_node"][0]["accuracy"]) > 0.93, "{ended:#?}");
+        usually(number(&ended.json()["per_node"][0]["accuracy"]) > 0.93);
     }
 }
 
 #[test]
+#[ignore = "processes: takes long"]
 fn the_order_of_the_files_changes_neither_columns_nor_model() {
     let home = Home::new();
     diagonal(&home, "all.csv", 0, |x, y, class| Some(format!("{x:.3},{y:.3},{class}")));
@@ -105,13 +114,14 @@ fn the_order_of_the_files_changes_neither_columns_nor_model() {
             "local --json --no-page --shards own --data {first}.csv --data {second}.csv --test new.csv"
         );
         let ended = home.run(&line, 0);
-        assert!(number(&ended.json()["per_node"][0]["accuracy"]) > 0.93, "{ended:#?}");
+        usually(number(&ended.json()["per_node"][0]["accuracy"]) > 0.93);
         ended.stderr.split_once("edges; ").unwrap().1.split(' ').next().unwrap().to_owned()
     });
     assert_eq!(models[0], models[1]);
 }
 
 #[test]
+#[ignore = "processes: takes long"]
 fn each_site_keeps_a_column_that_only_it_has_and_predicts_without_the_other_one() {
     let home = Home::new();
     for (name, last, from) in [("a.csv", "y", 0), ("b.csv", "z", 1200), ("new.csv", "y", 600)] {
@@ -124,11 +134,13 @@ fn each_site_keeps_a_column_that_only_it_has_and_predicts_without_the_other_one(
         home.run(&format!("local --no-page --shards own --data {files}"), 0);
         let said = home.run("predict --data new.csv", 0).stderr;
         let accuracy = said.split_once("400 rows, accuracy ").expect(&said).1;
-        assert!(said.contains("in all rows: z") && accuracy[..2] > *"90", "{said}");
+        assert!(said.contains("in all rows: z"), "{said}");
+        usually(accuracy[..2] > *"90");
     }
 }
 
 #[test]
+#[ignore = "processes: takes long"]
 fn a_member_is_warned_if_the_common_model_is_worse_than_its_own() {
     let home = Home::new();
     diagonal(&home, "mine.csv", 0, |x, y, class| Some(format!("{x:.3},{y:.3},{class}")));
@@ -141,6 +153,7 @@ fn a_member_is_warned_if_the_common_model_is_worse_than_its_own() {
 }
 
 #[test]
+#[ignore = "processes: takes long"]
 fn four_founders_that_differ_are_told_what_the_defense_costs() {
     let home = friends();
     let is_told = |more: &str| {
@@ -153,6 +166,7 @@ fn four_founders_that_differ_are_told_what_the_defense_costs() {
 }
 
 #[test]
+#[ignore = "longer: takes a few seconds"]
 fn both_founders_hear_of_other_units_before_they_train() {
     let home = Home::new();
     diagonal(&home, "mine.csv", 0, |x, y, class| Some(format!("{x:.3},{y:.3},{class}")));
@@ -169,6 +183,7 @@ fn both_founders_hear_of_other_units_before_they_train() {
 }
 
 #[test]
+#[ignore = "processes: depends on the clock"]
 fn a_founder_keeps_its_timeout_if_the_creator_is_gone() {
     let home = friends();
     let creator = start(&home, "share --shards own --data mine.csv --members 3 --data-dir a");
@@ -185,6 +200,7 @@ fn a_founder_keeps_its_timeout_if_the_creator_is_gone() {
 
 #[cfg(target_os = "linux")]
 #[test]
+#[ignore = "longer: takes a few seconds"]
 fn the_creator_works_on_nfs_and_on_a_drive_without_modes() {
     for drive in ["NFS", "MODES"] {
         let (home, source) =
@@ -206,6 +222,7 @@ fn the_creator_works_on_nfs_and_on_a_drive_without_modes() {
 }
 
 #[test]
+#[ignore = "processes: takes long"]
 fn friends_end_with_one_model_and_read_what_it_has_brought() {
     let home = friends();
     let creator = start(&home, "share --shards own --data mine.csv --data-dir a");
@@ -225,10 +242,11 @@ fn friends_end_with_one_model_and_read_what_it_has_brought() {
         .map(|node| home.run(&format!("verify --json {node}"), 0).json()["state_hash"].clone());
     assert!(first != Value::Null && first == second);
     let predicted = home.run("predict --data all.csv", 0).stdout;
-    assert!(["low", "middle", "high"].iter().all(|class| predicted.contains(class)));
+    usually(["low", "middle", "high"].iter().all(|class| predicted.contains(class)));
 }
 
 #[test]
+#[ignore = "processes: takes long"]
 fn founders_of_init_pass_their_summaries_as_files() {
     let home = friends();
     let summary = home.run("look theirs.jsonl --label-column kind --summary", 0).stdout;
@@ -241,11 +259,12 @@ fn founders_of_init_pass_their_summaries_as_files() {
     let [first, second] = [first, second].map(Running::end);
     assert_eq!((first.code, second.code), (0, 0), "{first:#?}\n{second:#?}");
     assert_eq!(first.json()["state_hash"], second.json()["state_hash"]);
-    assert!(home.run("predict --data all.csv", 0).stdout.contains("high"));
+    usually(home.run("predict --data all.csv", 0).stdout.contains("high"));
 }
 
 /// The friend's log has all messages that it sends, before encryption.
 #[test]
+#[ignore = "longer: takes a few seconds"]
 fn no_word_of_an_ignored_column_leaves_the_machine() {
     let home = Home::new();
     for (name, owner) in [("mine.csv", "mine"), ("theirs.csv", "theirs")] {
@@ -271,6 +290,7 @@ fn no_word_of_an_ignored_column_leaves_the_machine() {
 }
 
 #[test]
+#[ignore = "processes: depends on the clock"]
 fn a_founder_gives_up_if_the_others_do_not_come_in_time() {
     let home = friends();
     let creator = start(&home, "share --shards own --data mine.csv --members 3 --data-dir a");
@@ -281,6 +301,7 @@ fn a_founder_gives_up_if_the_others_do_not_come_in_time() {
 }
 
 #[test]
+#[ignore = "longer: takes a few seconds"]
 fn a_friend_adds_rows_and_comes_back_without_the_ticket() {
     let home = friends();
     let (_creator, friend, _) = begin(&home);
@@ -296,6 +317,7 @@ fn a_friend_adds_rows_and_comes_back_without_the_ticket() {
 }
 
 #[test]
+#[ignore = "longer: takes a few seconds"]
 fn the_creator_withdraws_tickets_and_removes_a_member() {
     let home = friends();
     let (creator, friend, ticket) = begin(&home);

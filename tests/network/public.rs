@@ -50,8 +50,9 @@ fn goes_on(node: &Running) {
 }
 
 #[test]
+#[ignore = "networks: needs root, kubo and dnsmasq"]
 fn four_homes_meet_through_public_relays_and_train_over_direct_links() {
-    let Some(internet) = Internet::new("4", 3, &[KEEPS, CHANGES, KEEPS, CHANGES]) else { return };
+    let internet = Internet::new("4", 3, &[KEEPS, CHANGES, KEEPS, CHANGES]);
     let no_udp = "add table ip strict; add chain ip strict out { type filter hook forward priority -1; }; \
                   add rule ip strict out udp dport != 53 drop";
     internet.network.rules("h3r", no_udp).unwrap();
@@ -76,8 +77,9 @@ fn move_home(internet: &Internet, home: usize, address: &str) {
 }
 
 #[test]
+#[ignore = "networks: needs root, kubo and dnsmasq"]
 fn a_ticket_and_its_run_outlast_the_relays_and_the_addresses() {
-    let Some(mut internet) = Internet::new("e", 5, &[CHANGES, CHANGES]) else { return };
+    let mut internet = Internet::new("e", 5, &[CHANGES, CHANGES]);
     let (creator, ticket) = share(&internet, "run", &format!("--public-relays {LONG}"));
     let relays = || {
         let text = std::fs::read_to_string(internet.path("run-1/addresses")).unwrap_or_default();
@@ -108,8 +110,9 @@ fn a_ticket_and_its_run_outlast_the_relays_and_the_addresses() {
 }
 
 #[test]
+#[ignore = "networks: needs root, kubo and dnsmasq"]
 fn without_a_hole_both_are_told_and_a_vpn_helps() {
-    let Some(mut internet) = Internet::new("n", 1, &[NO_HOLE, NO_HOLE]) else { return };
+    let mut internet = Internet::new("n", 1, &[NO_HOLE, NO_HOLE]);
     let (creator, ticket) = share(&internet, "run", &format!("--public-relays {SHORT}"));
     let began = Instant::now();
     let friend = join(&internet, 2, "run", &ticket);
@@ -138,8 +141,9 @@ fn without_a_hole_both_are_told_and_a_vpn_helps() {
 }
 
 #[test]
+#[ignore = "networks: needs root, kubo and dnsmasq"]
 fn nothing_public_is_contacted_without_the_flag_and_an_open_run_gets_it_with_a_new_ticket() {
-    let Some(internet) = Internet::new("q", 1, &[KEEPS, KEEPS]) else { return };
+    let internet = Internet::new("q", 1, &[KEEPS, KEEPS]);
     let count = "add table ip count; add chain ip count out { type filter hook forward priority -1; }; \
                  add rule ip count out iifname lan counter";
     internet.network.rules("h1r", count).unwrap();
@@ -163,9 +167,10 @@ fn nothing_public_is_contacted_without_the_flag_and_an_open_run_gets_it_with_a_n
 
 /// A relay that the user has named carries the run, also if it cuts each circuit after some bytes.
 #[test]
+#[ignore = "networks: needs root, kubo and dnsmasq"]
 fn a_run_goes_on_past_the_limit_of_a_named_relay() {
     let limit = serde_json::json!({"ConnectionDataLimit": 2_000_000});
-    let Some(internet) = Internet::with_relays("b", 1, &[NO_HOLE, NO_HOLE], &limit) else { return };
+    let internet = Internet::with_relays("b", 1, &[NO_HOLE, NO_HOLE], &limit);
     let relay = &internet.servers[0].address;
     let flags = format!(
         "--relay {relay} --model mlp:256 --method sparse --local-steps 2 --group 1 --rounds 100000"
@@ -179,10 +184,10 @@ fn a_run_goes_on_past_the_limit_of_a_named_relay() {
 
 /// The figure of the manual: `cargo test sweep_of_pairs -- --ignored --nocapture`.
 #[test]
-#[ignore = "takes minutes"]
+#[ignore = "sweeps: takes minutes"]
 fn sweep_of_pairs_in_a_network_of_24_servers() {
     for (pair, ports) in [[KEEPS, KEEPS], [KEEPS, CHANGES], [CHANGES, CHANGES]].iter().enumerate() {
-        let Some(mut internet) = Internet::new(&format!("s{pair}"), 24, ports) else { return };
+        let mut internet = Internet::new(&format!("s{pair}"), 24, ports);
         // The others still name these.
         internet.servers.truncate(20);
         for run in (0..if pair == 0 { 4 } else { 3 }).map(|run| format!("run{run}")) {

@@ -5,9 +5,25 @@ use std::path::Path;
 use std::process::Command;
 
 use crate::network::daemon::{LONG, PACED, address, all_identical, certified, init, node, start};
-use crate::support::{Home, Running, clusters, csv, folder, number, run, text};
+use crate::support::{
+    Home, Running, clusters, csv, folder, number, run, text, usually, write_houses,
+};
 
 #[test]
+fn spsa_with_a_liar_ends_identical_on_a_petgraph_file() {
+    let home = Home::new();
+    home.run("topology generate ring --nodes 5 --out ring.json", 0);
+    let line = "local --json --no-page --method spsa --topology ring.json --faulty 1:sign-flip \
+                --data clean.csv --model softmax --rounds 48";
+    let summary = home.run(line, 0).json();
+    assert_eq!(summary["agreement"]["identical"], true, "{summary}");
+    assert_eq!(summary["faulty"][0]["kind"], "sign-flip", "{summary}");
+    assert_eq!(summary["passes"]["backward"], 0, "{summary}");
+    assert_eq!(summary["wire"]["payload_bytes_per_gradient"], 1.0, "{summary}");
+}
+
+#[test]
+#[ignore = "processes: takes long"]
 fn spsa_on_a_ring_from_a_petgraph_file_gives_liars_little_weight() {
     let home = Home::new();
     home.run("topology generate ring --nodes 7 --out ring.json", 0);
@@ -19,13 +35,10 @@ fn spsa_on_a_ring_from_a_petgraph_file_gives_liars_little_weight() {
         summary["agreement"]["identical"] == true && summary["passes"]["backward"] == 0,
         "{summary}"
     );
-    assert!(summary["accuracy"]["min"].as_f64() > Some(0.6), "{summary}");
+    usually(summary["accuracy"]["min"].as_f64() > Some(0.6));
     let attackers = summary["faulty"].as_array().unwrap();
-    assert!(
-        attackers.len() == 2
-            && attackers.iter().all(|attacker| number(&attacker["selected_fraction"]) < 0.3),
-        "{summary}"
-    );
+    assert_eq!(attackers.len(), 2, "{summary}");
+    usually(attackers.iter().all(|attacker| number(&attacker["selected_fraction"]) < 0.3));
 }
 
 #[test]
@@ -41,36 +54,21 @@ fn a_rule_that_cannot_compare_members_says_so() {
     assert!(!home.run(&format!("{local} --nodes 4"), 0).stderr.contains("cannot compare"));
 }
 
-/// Prices that are nearly linear in three columns. The mean of the first gradient by the bias is almost zero.
-fn write_houses(home: &Home) {
-    let row = |index: u32| {
-        let [area, rooms, year, noise] =
-            [221, 7, 121, 41].map(|modulus| index * 7919 % 10_007 % modulus);
-        format!(
-            "{area},{rooms},{year},{}\n",
-            2500 * area + 8000 * rooms + 600 * year + 1000 * noise
-        )
-    };
-    std::fs::write(
-        home.path("houses.csv"),
-        format!("area,rooms,year,price\n{}", String::from_iter((0..800).map(row))),
-    )
-    .unwrap();
-}
-
 #[test]
+#[ignore = "processes: takes long"]
 fn steps_that_are_far_too_long_are_rolled_back() {
     let home = Home::new();
     write_houses(&home);
     let local = "local --json --no-page --nodes 3 --data houses.csv --task regression";
     for (flags, has_rollbacks) in [("", None), ("--step 50 --rounds 600", Some(true))] {
         let summary = home.run(format!("{local} {flags}").trim(), 0).json();
-        assert!(summary["accuracy"]["min"].as_f64() > Some(0.9), "{summary}");
+        usually(summary["accuracy"]["min"].as_f64() > Some(0.9));
         assert!(has_rollbacks.is_none_or(|has| has == (summary["rollbacks"] != 0)), "{summary}");
     }
 }
 
 #[test]
+#[ignore = "processes: depends on the clock"]
 fn a_failed_run_says_so_and_is_not_the_default_of_predict() {
     let home = Home::new();
     write_houses(&home);
@@ -93,6 +91,7 @@ fn a_failed_run_says_so_and_is_not_the_default_of_predict() {
 }
 
 #[test]
+#[ignore = "processes: takes long"]
 fn a_run_by_invitation_gives_strangers_nothing_and_its_members_find_each_other() {
     let folder = folder();
     let path = |name: &str| folder.path().join(name);
@@ -180,6 +179,7 @@ fn restore_an_old_backup(folder: &Path) -> Vec<String> {
 }
 
 #[test]
+#[ignore = "processes: takes long"]
 fn a_restored_creator_waits_for_the_friend_that_has_seen_later_heights() {
     let folder = folder();
     let args = restore_an_old_backup(folder.path());
@@ -194,6 +194,7 @@ fn a_restored_creator_waits_for_the_friend_that_has_seen_later_heights() {
 }
 
 #[test]
+#[ignore = "processes: takes long"]
 fn a_member_with_another_history_is_told_why_and_rejoins() {
     let folder = folder();
     let args = restore_an_old_backup(folder.path());

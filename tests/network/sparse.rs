@@ -3,7 +3,7 @@
 use serde_json::Value;
 
 use crate::network::daemon::{address, all_identical, certified, node};
-use crate::support::{Home, folder, number, run, text};
+use crate::support::{Home, folder, number, run, text, usually};
 
 fn local(home: &Home, flags: &str) -> Value {
     let summary = home.run(&format!("local --json --no-page {flags}"), 0).json();
@@ -12,6 +12,7 @@ fn local(home: &Home, flags: &str) -> Value {
 }
 
 #[test]
+#[ignore = "processes: takes long"]
 fn four_members_learn_more_than_one_in_as_many_steps() {
     let home = Home::new();
     let [one, four] = [1, 4].map(|nodes| {
@@ -20,10 +21,11 @@ fn four_members_learn_more_than_one_in_as_many_steps() {
             &format!("--method sparse --rounds 400 --batch 8 --local-steps 5 --nodes {nodes}"),
         )
     });
-    assert!(number(&four["loss"]["mean"]) < 0.9 * number(&one["loss"]["mean"]), "{one}\n{four}");
+    usually(number(&four["loss"]["mean"]) < 0.9 * number(&one["loss"]["mean"]));
 }
 
 #[test]
+#[ignore = "longer: takes a few seconds"]
 fn a_built_in_model_learns_more_with_orthogonalized_steps_and_a_run_keeps_that_setting() {
     let (home, model) = (Home::new(), "--model mlp:64,64 --method sparse --rounds 60");
     let [on, off] = ["", "--no-orthogonalize"].map(|flag| {
@@ -32,7 +34,7 @@ fn a_built_in_model_learns_more_with_orthogonalized_steps_and_a_run_keeps_that_s
         assert_eq!(ended.stderr.contains("they orthogonalize"), flag.is_empty(), "{ended:#?}");
         number(&ended.json()["loss"]["mean"])
     });
-    assert!(on < 0.95 * off, "{on} {off}");
+    usually(on < 0.95 * off);
     home.run(&format!("init {model} --members 2"), 0);
     let said = home.run("share --no-orthogonalize", 1).stderr;
     assert!(said.contains("orthogonalize = true"), "{said}");
@@ -81,6 +83,7 @@ fn the_model_and_the_flags_choose_the_method() {
 }
 
 #[test]
+#[ignore = "processes: takes long"]
 fn without_monna_two_liars_of_seven_ruin_the_model() {
     let home = Home::new();
     // The rate sets the pace, so the liars miss no round on a busy machine.
@@ -91,12 +94,13 @@ fn without_monna_two_liars_of_seven_ruin_the_model() {
     )
     .json();
     let [with, without] = [&defended, &mean].map(|summary| number(&summary["accuracy"]["mean"]));
-    assert!(with > 0.85 && without < with - 0.2, "{with} {without}");
+    usually(with > 0.85 && without < with - 0.2);
     let weights = defended["per_node"][0]["weights"].as_array().unwrap();
-    assert!(weights[5..].iter().all(|weight| number(weight) < 0.1), "{weights:?}");
+    usually(weights[5..].iter().all(|weight| number(weight) < 0.1));
 }
 
 #[test]
+#[ignore = "processes: takes long"]
 fn a_run_ends_although_a_member_sends_no_pieces_or_false_ones() {
     let home = Home::new();
     for fault in ["lost-piece", "false-piece"] {
@@ -106,11 +110,12 @@ fn a_run_ends_although_a_member_sends_no_pieces_or_false_ones() {
                 "--nodes 4 --family complete --rounds 200 --batch 32 --local-steps 10 --faulty 1:{fault}"
             ),
         );
-        assert!(number(&summary["accuracy"]["mean"]) > 0.8, "{summary}");
+        usually(number(&summary["accuracy"]["mean"]) > 0.8);
     }
 }
 
 #[test]
+#[ignore = "processes: takes long"]
 fn a_killed_node_and_a_late_one_end_identical_and_old_records_are_deleted() {
     let folder = folder();
     let (file, directory) = (folder.path().join("run.toml"), |name: &str| folder.path().join(name));

@@ -16,7 +16,7 @@ use rumormill::protocol::Entry;
 use rumormill_node::config::run_file::RunFile;
 use serde_json::Value;
 
-use crate::support::{Ended, Running, folder, rumormill, run, skip, text};
+use crate::support::{Ended, Running, folder, rumormill, run, text};
 
 /// A port that is free now. A restarted node needs the same port as before.
 fn free_port() -> u16 {
@@ -150,8 +150,9 @@ fn all_identical(nodes: Vec<Running>) -> Vec<Value> {
 }
 
 /// `RUMORMILL_KILLS` in the environment sets the number of kills, and `RUMORMILL_KILLS_SEED` their order. A long test
-/// is `RUMORMILL_KILLS=100 cargo test --test suite killed_at_random -- --nocapture`.
+/// is `RUMORMILL_KILLS=100 cargo test --test suite killed_at_random -- --ignored --nocapture`.
 #[test]
+#[ignore = "processes: takes long"]
 fn nodes_killed_at_random_lose_nothing_and_end_identical() {
     let number = |name: &str, usual: u64| {
         let asked = std::env::var(name).ok();
@@ -266,6 +267,7 @@ fn kill_at(host: &Host, height: u64) {
 
 /// The neighbors know what the node signed after the backup. The node asks them before it signs anything.
 #[test]
+#[ignore = "processes: takes long"]
 fn a_node_whose_backup_was_put_back_never_contradicts_itself() {
     let folder = folder();
     let (_, hosts) = trio(folder.path());
@@ -291,6 +293,7 @@ fn a_node_whose_backup_was_put_back_never_contradicts_itself() {
 }
 
 #[test]
+#[ignore = "processes: takes long"]
 fn a_ledger_damaged_in_the_middle_is_repaired_from_peers() {
     let folder = folder();
     let (_, hosts) = trio(folder.path());
@@ -316,6 +319,7 @@ fn a_ledger_damaged_in_the_middle_is_repaired_from_peers() {
 
 /// The node still has its key, but not its log. It asks its neighbors what it has signed.
 #[test]
+#[ignore = "processes: takes long"]
 fn a_node_that_lost_its_whole_ledger_never_contradicts_itself() {
     let folder = folder();
     let (_, hosts) = trio(folder.path());
@@ -326,22 +330,17 @@ fn a_node_that_lost_its_whole_ledger_never_contradicts_itself() {
     all_identical(nodes.into_iter().chain([third]).collect());
 }
 
-/// A file system of limited size in memory. Prints a message and gives `None` if mounting is not permitted.
+/// A file system of limited size in memory.
 struct SmallDisk(PathBuf);
 
 impl SmallDisk {
-    fn new(folder: &Path, size: &str) -> Option<SmallDisk> {
+    fn new(folder: &Path, size: &str) -> SmallDisk {
         let path = folder.join("disk");
         fs::create_dir(&path).unwrap();
         let options = format!("size={size}");
         let args = ["-t", "tmpfs", "-o", &options, "tmpfs", text(&path)];
-        match Command::new("mount").args(args).output() {
-            Ok(output) if output.status.success() => Some(SmallDisk(path)),
-            _ => {
-                skip("root, and the package mount");
-                None
-            }
-        }
+        super::namespaces::does("mount", &args).expect("this test needs root");
+        SmallDisk(path)
     }
 
     fn remount(&self, options: &str) {
@@ -373,9 +372,10 @@ fn refused(ended: &Ended, says: &[&str]) {
 }
 
 #[test]
+#[ignore = "tools: needs root"]
 fn a_full_disk_ends_a_node_with_a_clear_error_and_it_goes_on_when_there_is_room() {
     let folder = folder();
-    let Some(disk) = SmallDisk::new(folder.path(), "32k") else { return };
+    let disk = SmallDisk::new(folder.path(), "32k");
     let run_file = init(folder.path(), &["--members", "1", "--rounds", "320"]);
     let directory = disk.0.join("node");
     refused(&solo(&run_file, &directory), &["ledger.log", "No space left", "make room"]);
@@ -390,9 +390,10 @@ fn a_full_disk_ends_a_node_with_a_clear_error_and_it_goes_on_when_there_is_room(
 }
 
 #[test]
+#[ignore = "tools: needs root"]
 fn a_disk_that_is_full_at_any_record_lets_the_node_go_on_when_there_is_room() {
     let folder = folder();
-    let Some(disk) = SmallDisk::new(folder.path(), "64k") else { return };
+    let disk = SmallDisk::new(folder.path(), "64k");
     let run_file = init(
         folder.path(),
         &["--members", "1", "--method", "sparse", "--rounds", "200", "--local-steps", "2"],
@@ -410,6 +411,7 @@ fn a_disk_that_is_full_at_any_record_lets_the_node_go_on_when_there_is_room() {
 
 /// Release 0.4.0 has left such directories after a full disk.
 #[test]
+#[ignore = "longer: takes a few seconds"]
 fn a_log_that_names_an_empty_record_is_repaired() {
     let folder = folder();
     let run_file = init(
@@ -430,9 +432,10 @@ fn a_log_that_names_an_empty_record_is_repaired() {
 }
 
 #[test]
+#[ignore = "tools: needs root"]
 fn a_read_only_directory_is_named() {
     let folder = folder();
-    let Some(disk) = SmallDisk::new(folder.path(), "1m") else { return };
+    let disk = SmallDisk::new(folder.path(), "1m");
     let run_file = init(folder.path(), &["--members", "1", "--rounds", "16"]);
     let directory = disk.0.join("node");
     disk.remount("ro");
@@ -444,6 +447,7 @@ fn a_read_only_directory_is_named() {
 }
 
 #[test]
+#[ignore = "longer: takes a few seconds"]
 fn the_key_of_another_node_is_refused_with_both_names() {
     let folder = folder();
     let run_file = init(folder.path(), &["--members", "1", "--rounds", "16"]);
@@ -461,6 +465,7 @@ fn the_key_of_another_node_is_refused_with_both_names() {
 }
 
 #[test]
+#[ignore = "longer: takes a few seconds"]
 fn a_ledger_of_another_format_is_refused_with_both_numbers() {
     let folder = folder();
     let run_file = init(folder.path(), &["--members", "1", "--rounds", "16"]);
@@ -479,6 +484,7 @@ fn a_ledger_of_another_format_is_refused_with_both_numbers() {
 }
 
 #[test]
+#[ignore = "longer: takes a few seconds"]
 fn a_directory_with_the_run_file_of_another_run_is_refused_with_both() {
     let folder = folder();
     let run_file = init(folder.path(), &["--members", "1", "--rounds", "16"]);

@@ -551,6 +551,7 @@ mod tests {
 
     /// An evaluation of 100 nodes takes about a millisecond.
     #[test]
+    #[ignore = "sweeps: takes long"]
     fn a_hundred_nodes_need_a_few_hundred_evaluations() {
         for family in [Family::RandomGeometric, Family::ErdosRenyi, Family::SmallWorld] {
             let topology = graph(family, 100);

@@ -43,6 +43,7 @@ fn ran(make: Make, step: f64, seconds: u64) -> Driver {
 }
 
 #[test]
+#[ignore = "longer: takes a few seconds"]
 fn every_method_finds_the_minimum_of_the_mean() {
     for (name, make, step) in METHODS {
         let driver = ran(make, step, 60);

@@ -231,6 +231,7 @@ mod tests {
 
     /// `rumormill-lab explore` runs a longer search.
     #[test]
+    #[ignore = "sweeps: takes long"]
     fn no_schedule_of_a_small_decision_divides_the_honest() {
         let small = World { voters: 3, faulty: 0, crashes: 0, views: 2 };
         let found = small.explore(|_| false).unwrap();

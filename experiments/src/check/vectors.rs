@@ -170,6 +170,7 @@ mod tests {
     }
 
     #[test]
+    #[ignore = "longer: takes a few seconds"]
     fn a_changed_number_is_never_passed_over() {
         // Changes every `stride`-th number: few of the large files, every third of LB8.
         for (name, stride) in [("lb8.json", 3), ("nna.json", 23), ("dadao.json", 97)] {

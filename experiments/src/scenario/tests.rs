@@ -81,6 +81,7 @@ fn the_same_seed_gives_the_same_bytes() {
 }
 
 #[test]
+#[ignore = "longer: takes a few seconds"]
 fn every_algorithm_learns() {
     let task = "model = \"softmax\"\nshards = \"iid\"";
     let learns = |outcome: &SeedRun, name: &str| {
@@ -97,6 +98,7 @@ fn every_algorithm_learns() {
 }
 
 #[test]
+#[ignore = "longer: takes a few seconds"]
 fn partition_and_churn_end_identical() {
     let troubles = "nodes = 7\n[graph]\nfamily = \"complete\"\n\
         [[partition]]\nfrom_s = 0.2\nto_s = 4\nnodes = [0, 1]\n\
@@ -149,6 +151,7 @@ fn a_diverging_run_is_called_so_and_its_cells_are_numbers_or_empty() {
 }
 
 #[test]
+#[ignore = "longer: takes a few seconds"]
 fn every_lie_leaves_honest_nodes_agreed() {
     let values = FaultKind::all().filter(|kind| kind.is_value() && !kind.needs_sparse());
     for kind in values.chain([FaultKind::Silent]) {
@@ -209,6 +212,7 @@ fn monna_holds_against_f_faulty_and_not_beyond() {
 }
 
 #[test]
+#[ignore = "longer: takes a few seconds"]
 fn examples_are_possible() {
     let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("scenarios");
     let mut names = Vec::new();
@@ -224,6 +228,7 @@ fn examples_are_possible() {
 }
 
 #[test]
+#[ignore = "longer: takes a few seconds"]
 fn wrong_input_is_refused_with_file_key_and_remedy() {
     let folder = folder();
     fs::write(folder.path().join("split.txt"), "a b\nc d\n").unwrap();
@@ -388,6 +393,7 @@ fn sparse(nodes: usize, run: &str, more: &str) -> [f64; 2] {
 }
 
 #[test]
+#[ignore = "sweeps: takes long"]
 fn lies_that_fit_the_sparse_method_cost_little_only_with_monna() {
     let loss = |kind: &str, rule: &str| {
         sparse(
@@ -404,6 +410,7 @@ fn lies_that_fit_the_sparse_method_cost_little_only_with_monna() {
 }
 
 #[test]
+#[ignore = "longer: takes a few seconds"]
 fn a_slow_member_or_one_that_withholds_its_records_does_not_hold_the_sparse_method_up() {
     let [loss, time_s] = sparse(4, "local_steps = 10", "");
     for trouble in

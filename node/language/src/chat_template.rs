@@ -278,6 +278,7 @@ mod tests {
     }
 
     #[test]
+    #[ignore = "longer: takes a few seconds"]
     fn hostile_templates_are_stopped() {
         for template in [
             "{% for a in range(9999) %}{% for b in range(9999) %}x{% endfor %}{% endfor %}",

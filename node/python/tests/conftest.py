@@ -1,7 +1,9 @@
 import os
 import signal
 
+import played
 import pytest
+import rates
 from friends import Person
 
 # PEFT would ask the hub about the tests' own tiny model.
@@ -28,3 +30,35 @@ def person():
         for command in each.commands:
             command.kill()
         each.run("stop --all")
+
+
+@pytest.fixture(params=["played", pytest.param("real", marks=pytest.mark.rate)])
+def local(request):
+    """Runs scripts as members. Played nodes gate a commit, and real ones must usually agree with them."""
+    return played.with_played_nodes if request.param == "played" else played.with_real_nodes
+
+
+@pytest.fixture
+def refusal(local):
+    """Runs a script that must exit with 1, and returns what it has said."""
+
+    def run(script):
+        with pytest.raises(played.ScriptFailed) as failure:
+            local(script, nodes=1)
+        assert failure.value.code == 1
+        return str(failure.value)
+
+    return run
+
+
+@pytest.hookimpl(wrapper=True)
+def pytest_runtest_call(item):
+    """While rates are counted, a failed assertion of a test marked `rate` is a miss. A hang is still a failure."""
+    if not (item.get_closest_marker("rate") and os.environ.get("RUMORMILL_RATES")):
+        return (yield)
+    try:
+        yield
+    except AssertionError as error:
+        rates.note(item.name, False)
+        pytest.xfail(str(error)[:300])
+    rates.note(item.name, True)

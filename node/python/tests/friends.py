@@ -34,11 +34,15 @@ for step in range(steps):
 print(f"last slope {model.weight[0, 0].item():.1f}")
 """
 
+# It finds a line without PyTorch, so it starts quickly.
+OWN_LOOP = (Path(__file__).parent.parent / "examples/own_loop.py").read_text()
+
 
 def until(holds, what=lambda: ""):
     due = time.monotonic() + 120
     while not (found := holds()):
-        assert time.monotonic() < due, what()
+        if time.monotonic() > due:
+            raise TimeoutError(what())
         time.sleep(0.05)
     return found
 

@@ -1,7 +1,6 @@
 """Unchanged scripts behind the commands: `rumormill local -- python train.py`."""
 
 import json
-import os
 import re
 import signal
 import subprocess
@@ -10,60 +9,60 @@ from pathlib import Path
 
 import pytest
 import torch
+from commands import LOOP, LOOP_FILE, NODE, are_equal, end, start
 from loop import accuracy, make_model
+from played import with_played_nodes
+from rates import usually
 from rumormill._command import binary
 from safetensors.torch import load_file
 
-LOOP = [sys.executable, str(Path(__file__).with_name("loop.py"))]
 EXAMPLES = Path(__file__).parent.parent / "examples"
-NODE = "--no-page --no-mdns --listen 127.0.0.1:0"
 
 
-def start(line, *script, **variables):
-    # The script's Python needs no package.
-    env = {name: value for name, value in os.environ.items() if name != "PYTHONPATH"} | variables
-    pipes = {"stdin": subprocess.DEVNULL, "stdout": subprocess.PIPE, "stderr": subprocess.PIPE}
-    command = [binary(), *line.split(), *(["--"] * bool(script)), *script]
-    return subprocess.Popen(command, env=env, text=True, start_new_session=True, **pipes)
-
-
-def end(process, code=0):
-    try:
-        out, err = process.communicate(timeout=150)
-    finally:
-        process.kill()
-    assert process.returncode == code, err
-    return out, err
-
-
-def local(flags, *statements, code=0, **variables):
+def run_loop(flags, *statements, code=0, **variables):
     saved = str(Path("{member}.pt").absolute())
     return end(start(f"local --no-page {flags}", *LOOP, saved, *statements, **variables), code)
 
 
-def are_equal(first, second):
-    return first.keys() == second.keys() and all(
-        torch.equal(first[name], second[name].to(first[name])) for name in first
-    )
-
-
 def test_members_end_with_one_model_and_only_the_first_is_seen():
     Path("log.txt").write_text("")
-    out, err = local("--max-steps 100 --export out", "open('log.txt', 'a').write('.')")
-    assert float(out) > 0.85 and "IDENTICAL" in err and "same minibatches" not in err
+    out, err = run_loop("--max-steps 100 --export out", "open('log.txt', 'a').write('.')")
+    usually(float(out) > 0.85)
+    assert "IDENTICAL" in err and "same minibatches" not in err
     assert Path("log.txt").read_text() == "." * 120
     first, exported = torch.load("0.pt"), load_file("out/model.safetensors")
     assert are_equal(first, torch.load("1.pt")) and are_equal(first, exported)
-    assert first["1.num_batches_tracked"] == 100 and first["1.running_var"].median() > 300
+    assert first["1.num_batches_tracked"] == 100
+    usually(first["1.running_var"].median() > 300)
     make_model().load_state_dict(exported, strict=True)
 
 
+def test_members_learn_weights_and_statistics(local):
+    run = local([LOOP_FILE, "saved.pt"], "--max-steps 100")
+    assert float(run.out) > 0.85 and run.all_agree and not run.same_minibatches
+    assert torch.load("saved.pt")["1.running_var"].median() > 300
+
+
+def test_played_nodes_repeat_a_run_bit_for_bit():
+    models = []
+    for seed in 1, 1, 2:
+        with_played_nodes([LOOP_FILE, "saved.pt"], f"--seed {seed}", STEPS="60")
+        models.append(torch.load("saved.pt"))
+    assert are_equal(models[0], models[1]) and not are_equal(models[0], models[2])
+
+
+def test_a_member_whose_weights_are_not_finite_spoils_nothing(local):
+    run = local([LOOP_FILE, "saved.pt", "if {member} and step == 20: model[0].bias.data[3] = float('nan')"])
+    assert "of your script is not finite" in run.err and float(run.out) > 0.85
+
+
+@pytest.mark.rate
 def test_monna_leaves_a_liar_out():
     flags = "--nodes 4 --max-steps 120 --faulty 1:scaled-sign-flip --json"
-    out, _ = local(flags)
+    out, _ = run_loop(flags)
     assert json.loads(out)["faulty"][0]["selected_fraction"] < 0.2
     defended = torch.load("0.pt")
-    local(f"{flags} --selection mean")
+    run_loop(f"{flags} --selection mean")
 
     def judged(state):
         model = make_model()
@@ -73,26 +72,29 @@ def test_monna_leaves_a_liar_out():
     assert judged(defended) > 0.85 > 0.7 > judged(torch.load("0.pt"))
 
 
+@pytest.mark.slow
 def test_weights_that_are_not_finite_stay_where_they_are_and_a_script_may_fail():
     spoil = "if '1.pt' in sys.argv[1] and step == 20: model[0].bias.data[3] = float('nan')"
     fail = "if '1.pt' in sys.argv[1] and step == 60: raise KeyError('no such column')"
-    out, err = local("", spoil, fail, code=1)
+    out, err = run_loop("", spoil, fail, code=1)
     assert "of your script is not finite" in err and "member 1 has ended with code 1" in err and "no such column" in err
-    assert float(out) > 0.85 and "IDENTICAL" in err
+    usually(float(out) > 0.85)
+    assert "IDENTICAL" in err
 
 
-def test_members_are_told_of_the_same_minibatches_and_their_last_steps_count():
-    _, err = local("--local-steps 8 --max-steps 100 --export out", "torch.manual_seed(step)", STEPS="30")
-    assert "trains on the same minibatches" in err and "ended with the run's last model" in err
+def test_members_are_told_of_the_same_minibatches_and_their_last_steps_count(local):
+    run = local([LOOP_FILE, "saved.pt", "torch.manual_seed(step)"], "--local-steps 8 --max-steps 100", STEPS="30")
+    assert run.same_minibatches and "ended with the run's last model" in run.err
     assert load_file("out/model.safetensors")["1.num_batches_tracked"] == 30
 
 
-def test_a_script_that_diverges_alone_is_not_held_up():
-    _, err = local("--nodes 1", "if step == 10: optimizer.param_groups[0]['lr'] = 1e4", STEPS="40")
-    assert "has grown beyond ±64" in err and "IDENTICAL" in err
+def test_a_script_that_diverges_alone_is_not_held_up(local):
+    spoil = "if step == 10: optimizer.param_groups[0]['lr'] = 1e4"
+    assert "has grown beyond ±64" in local([LOOP_FILE, "saved.pt", spoil], nodes=1, STEPS="40").err
 
 
 @pytest.mark.parametrize(("steps", "is_behind"), [("1", True), ('order["steps"]', False)])
+@pytest.mark.rate
 def test_a_member_that_is_behind_moves_the_model_little_more_than_the_others(steps, is_behind):
     pseudo_gradient = '[1.0, 1.0] if order["member"] and order["step"] >= 20 else [1e-4, 1e-4]'
     source = (EXAMPLES / "own_loop.py").read_text().replace("[slope - first[0], height - first[1]]", pseudo_gradient)
@@ -103,6 +105,7 @@ def test_a_member_that_is_behind_moves_the_model_little_more_than_the_others(ste
     assert ("y = 0.0 x + 0.0" in out) == is_behind
 
 
+@pytest.mark.rate
 def test_a_slow_friend_is_named_and_has_a_small_share():
     # The friend takes one step of each round's ten, whatever the machine's load is.
     source = (EXAMPLES / "own_loop.py").read_text().replace('order["steps"]', "int(os.environ['STEPS'])")
@@ -141,6 +144,7 @@ def test_a_wrong_command_gets_one_sentence(flags, script, code, says):
     assert says in end(start(f"local --no-page {flags}", *script), code)[1].splitlines()[-1]
 
 
+@pytest.mark.rate
 def test_a_friend_with_a_wrong_learning_rate_is_left_out_and_both_are_told():
     flags = "--no-mdns --listen 127.0.0.1:0 --max-steps 120"
     page = "import re, urllib.request as web; url = re.findall(r'watch it at (\\S+)', open('a.log').read())[0]"
@@ -166,6 +170,7 @@ def test_a_friend_with_a_wrong_learning_rate_is_left_out_and_both_are_told():
     assert float(out.split()[0]) > 0.85
 
 
+@pytest.mark.slow
 def test_a_friend_with_another_model_is_refused_and_a_killed_one_comes_back():
     pause = "while step == 60 and not os.path.exists('back'): time.sleep(0.05)"
     maker = start(f"share {NODE} --data-dir a --max-steps 400", *LOOP, "a.pt", pause, STEPS="400")
@@ -185,12 +190,13 @@ def test_a_friend_with_another_model_is_refused_and_a_killed_one_comes_back():
         end(maker)
     finally:
         maker.kill()
-    assert int(out.split()[0]) > 25 and float(out.split()[1]) > 0.85
+    usually(int(out.split()[0]) > 25 and float(out.split()[1]) > 0.85)
     end(start("export --data-dir a"))
     assert are_equal(torch.load("b.pt"), load_file("model.safetensors"))
     end(start("verify b"))
 
 
+@pytest.mark.rate
 def test_the_run_goes_on_when_its_maker_ends_early():
     maker = start(f"share {NODE} --log debug --data-dir a", *LOOP, "a.pt", "step == 22 and sys.exit()")
     try:
@@ -204,6 +210,7 @@ def test_the_run_goes_on_when_its_maker_ends_early():
     assert json.loads(end(friend)[0])["length"]["pace"]["steps"] > 60
 
 
+@pytest.mark.slow
 def test_a_script_trains_on_while_the_voter_sleeps_and_both_end_with_one_model():
     flags = f"{NODE} --max-steps 400"
     maker = start(f"share {flags} --data-dir a", *LOOP, "a.pt", STEPS="400")
@@ -216,9 +223,11 @@ def test_a_script_trains_on_while_the_voter_sleeps_and_both_end_with_one_model()
     finally:
         maker.kill()
     assert "your script trains on meanwhile" in err and "takes part again" in err and "has ended before" not in err
-    assert are_equal(torch.load("a.pt"), torch.load("b.pt")) and float(out) > 0.85
+    assert are_equal(torch.load("a.pt"), torch.load("b.pt"))
+    usually(float(out) > 0.85)
 
 
+@pytest.mark.rate
 def test_a_script_of_protocol_2_takes_part_in_a_run_with_overlap():
     # Each step of the creator moves every second number by -0.01. The friend moves all, so the others show its part.
     # Their steps take equally long. Without any duration, chance would decide how many steps each is given.
@@ -251,6 +260,7 @@ def test_a_script_of_protocol_2_takes_part_in_a_run_with_overlap():
 
 
 @pytest.mark.parametrize("command", ["local --no-page --nodes 1", f"share {NODE} --members 1 --data-dir a"])
+@pytest.mark.slow
 def test_a_torchrun_group_is_one_member(command):
     ranks = Path(LOOP[1]).read_text().replace("sys.argv[1]", "os.environ['RANK'] + sys.argv[1]")
     wrap = "torch.distributed.init_process_group('gloo'); model = nn.parallel.DistributedDataParallel(make_model())"
@@ -331,4 +341,5 @@ def test_the_resnet_example_tells_red_from_green():
 
 def test_another_language_follows_the_protocol():
     out, err = end(start("local --no-page --max-steps 200", sys.executable, str(EXAMPLES / "own_loop.py")))
-    assert "y = 3.0 x + 1.0" in out and "IDENTICAL" in err
+    assert out.startswith("y = ") and "IDENTICAL" in err
+    usually("y = 3.0 x + 1.0" in out)

@@ -6,11 +6,11 @@ from pathlib import Path
 
 import pytest
 import torch
+from commands import LOOP, NODE, end, start
 from rumormill import _fixed, _fragments
 from rumormill._observe import locals_of
 from rumormill._recovery import detached
 from rumormill._weights import Weights
-from test_command import LOOP, NODE, end, start
 from test_fragments import flat, fragments_of, merge
 from torch.utils._python_dispatch import TorchDispatchMode
 
@@ -24,6 +24,7 @@ def script(before="", each="", name="train.py"):
     return [sys.executable, name, "saved.pt"]
 
 
+@pytest.mark.slow
 def test_a_frozen_tensor_may_differ_in_its_last_bits_and_a_true_difference_is_named():
     def with_table(change, name):
         table = f"torch.arange(20000.0).view(100, 200).sin() * {change}"
@@ -68,6 +69,7 @@ def test_a_loss_outlasts_the_output_of_a_cuda_graph():
     assert kept == 1
 
 
+@pytest.mark.slow
 def test_an_error_in_the_thread_of_a_cut_ends_the_script():
     broken = "import rumormill._fragments as own; own.is_asynchronous = lambda _: True; own.mark = lambda _: None"
     err = end(start("local --no-page", *script(broken)), 1)[1]
@@ -108,11 +110,12 @@ def test_a_merge_into_16_bits_does_not_wait_for_the_device(monkeypatch):
     assert file[:100].unique().tolist() == [1 + 2**-10]
 
 
-def test_a_step_within_a_cuda_graph_is_refused_with_any_optimizer():
+def test_a_step_within_a_cuda_graph_is_refused_with_any_optimizer(refusal):
     capture = "torch.cuda.is_initialized = torch.cuda.is_current_stream_capturing = lambda: step == 3"
-    assert "the steps of a CUDA graph" in end(start("local --no-page --nodes 1", *script(each=capture)), 1)[1]
+    assert "the steps of a CUDA graph" in refusal(script(each=capture)[1:])
 
 
+@pytest.mark.slow
 def test_ranks_with_shards_of_their_own_are_refused():
     group = "torch.distributed.init_process_group('gloo'); model[0].weight.data += torch.distributed.get_rank()"
     torchrun = [sys.executable, "-m", "torch.distributed.run", "--standalone", "--nproc-per-node=2"]
@@ -135,18 +138,21 @@ def test_the_memory_of_a_member_has_its_copies_and_pinned_memory(monkeypatch):
     assert weights.describe()["memory"] == 2_400_000 + 2**22
 
 
+@pytest.mark.slow
 def test_a_member_without_enough_memory_is_refused():
     huge = "import rumormill._weights as own; own.Weights.host_bytes = lambda _: 1 << 50"
     assert "needs about 1048576.0 GiB more memory" in end(start("local --no-page", *script(huge)), 1)[1]
 
 
 @pytest.mark.parametrize("command", [[*LOOP, "saved.pt"], CARD], ids=["cpu", "card"])
+@pytest.mark.slow
 def test_doctor_tries_a_script_and_leaves_nothing_behind(command):
     out, _ = end(start("doctor", *command, *["open('written', 'w')"] * (command != CARD)))
     assert "come back from the device exactly" in out and "rumormill adds" in out and "MB more" in out
     assert not [path for path in Path().rglob("*") if path.is_file()]
 
 
+@pytest.mark.slow
 def test_doctor_says_what_will_not_work():
     lossy = "import rumormill._fragments as own; own.upload = lambda numbers, _: 0 * numbers"
     out, _ = end(start("doctor", *script(lossy)), 1)

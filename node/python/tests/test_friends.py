@@ -5,7 +5,7 @@ import re
 from pathlib import Path
 
 import pytest
-from friends import NODE, SCRIPT, until
+from friends import NODE, OWN_LOOP, SCRIPT, until
 from safetensors import safe_open
 
 TRAIN = "-- python train.py"
@@ -15,6 +15,7 @@ def with_script(person, name, **variables):
     return person(name, **variables).write(**{"train.py": SCRIPT})
 
 
+@pytest.mark.rate
 def test_members_are_named_with_their_steps_also_after_the_end_and_in_exports(person):
     wait = f"while step == 200 and not os.path.exists({str(Path('told').absolute())!r}): time.sleep(0.05)"
     anna, ben = (with_script(person, name, STEPS="400", EACH_STEP=wait) for name in ("anna", "ben"))
@@ -42,6 +43,7 @@ def test_members_are_named_with_their_steps_also_after_the_end_and_in_exports(pe
         assert [(own["name"], own["steps"]) for own in exported] == [(own["name"], own["steps"]) for own in members]
 
 
+@pytest.mark.rate
 def test_a_run_says_who_takes_part_and_how_long_it_lasts_and_little_else(person):
     pace = f"os.path.exists({str(Path('told').absolute())!r}) or time.sleep(0.1)"
     anna, ben = (with_script(person, name, STEPS="2000", EACH_STEP=pace) for name in ("anna", "ben"))
@@ -55,6 +57,7 @@ def test_a_run_says_who_takes_part_and_how_long_it_lasts_and_little_else(person)
         assert said.count(" INFO ") <= 14, said
 
 
+@pytest.mark.slow
 def test_a_friend_whose_script_is_killed_is_told_so_and_gets_its_vote_back(person):
     pace = f"os.path.exists({str(Path('done').absolute())!r}) or time.sleep(0.05)"
     anna, ben, cleo = (with_script(person, name, STEPS="5000", EACH_STEP=pace) for name in ("anna", "ben", "cleo"))
@@ -97,6 +100,7 @@ def pair(person, steps, creator, friend):
     return share.end(), join.end()
 
 
+@pytest.mark.rate
 def test_the_steps_of_a_friend_at_an_eighth_of_the_speed_count(person):
     _, friend = pair(person, 100, {"STEP_S": "0.1"}, {"STEP_S": "0.8"})
     taken = len(re.findall(r"^step \d+$", friend.split("the run has ended after")[0], re.MULTILINE))
@@ -105,6 +109,7 @@ def test_the_steps_of_a_friend_at_an_eighth_of_the_speed_count(person):
 
 
 @pytest.mark.parametrize("culprit", ["Anna", "Ben"])
+@pytest.mark.rate
 def test_of_two_the_one_with_shuffled_labels_is_left_out_whoever_it_is(person, culprit):
     for said in pair(person, 300, *({"SHUFFLED": str(int(name == culprit))} for name in ("Anna", "Ben"))):
         assert re.findall(r"warning: .*?(Anna|Ben) is left out in", said) == [culprit], said
@@ -113,6 +118,7 @@ def test_of_two_the_one_with_shuffled_labels_is_left_out_whoever_it_is(person, c
         assert float(re.findall(r"accuracy (\S+)", said)[0]) > 0.9, said
 
 
+@pytest.mark.rate
 def test_a_friend_without_a_vote_ends_with_the_member_that_decides_alone(person):
     # The creator goes on slowly until the friend trains. Its last height is still under way when its script ends.
     begun = str(Path("begun").absolute())
@@ -125,6 +131,7 @@ def test_a_friend_without_a_vote_ends_with_the_member_that_decides_alone(person)
     assert "the run has ended after" in join.line("the run has ended")
 
 
+@pytest.mark.slow
 def test_two_friends_finish_after_the_creator_is_gone(person):
     # Votes are earned by the clock, so the scripts go on slowly until the creator is gone.
     pace = {"STEPS": "3000", "EACH_STEP": f"os.path.exists({str(Path('gone').absolute())!r}) or time.sleep(0.05)"}
@@ -144,6 +151,7 @@ def test_two_friends_finish_after_the_creator_is_gone(person):
     assert ends[0]["state_hash"] == ends[1]["state_hash"]
 
 
+@pytest.mark.slow
 def test_friends_train_on_with_the_same_ticket_and_are_asked_about_new_code(person):
     anna, ben = with_script(person, "anna"), person("ben")
     share = anna.node(f"share --with-code --include train.py {TRAIN}")
@@ -164,6 +172,7 @@ def test_friends_train_on_with_the_same_ticket_and_are_asked_about_new_code(pers
     assert "last slope 5.0" in ben.node(join, answer="y").end()
 
 
+@pytest.mark.slow
 def test_a_member_in_the_background_begins_its_script_again_and_gives_up_at_last(person):
     crash = f"if step == 50 and open({str(Path('ran').absolute())!r}).read().count('ran') < CRASHES: raise MemoryError"
     anna = with_script(person, "anna", RAN=str(Path("ran").absolute()))
@@ -181,9 +190,23 @@ def test_a_member_in_the_background_begins_its_script_again_and_gives_up_at_last
     assert "starts again" not in anna.run(f"start {failing}", code=1)
 
 
+@pytest.mark.slow
 def test_stop_ends_a_member_between_two_starts_of_its_script(person):
     anna = with_script(person, "anna", EACH_STEP="1 / (step - 20)")
     share = anna.node(f"share --members 1 --export out {TRAIN}", RUMORMILL_CRASHES="3")
     share.line("starts again in 8 s")
     anna.run("stop")
     assert share.end().count("first slope") == 1 and not (anna.folder / "out").exists()
+
+
+def test_a_friend_that_has_joined_with_its_own_command_resumes(person):
+    anna, ben = (person(name).write(**{"train.py": OWN_LOOP}) for name in ("anna", "ben"))
+    share = anna.node("share --admission invited --members 2 -- python train.py")
+    join = ben.node(f"join {share.ticket()} --log debug -- python train.py")
+    join.line("certified height=1 ")
+    join.kill()
+    resumed = ben.start("resume")
+    resumed.line("resumed from the log")
+    resumed.line("certified height=")
+    assert share.ticket() not in resumed.said()
+    assert "name a ticket before --" in ben.run("join --data-dir new -- python train.py", 2)

@@ -1,7 +1,7 @@
 """Each habit of real scripts gives a model at least as good as alone, or the user is told why not."""
 
+import functools
 import os
-import shutil
 import subprocess
 import sys
 import time
@@ -10,17 +10,20 @@ from pathlib import Path
 import habits
 import pytest
 import torch
+from commands import LOOP, LOOP_FILE, NODE, are_equal, end, start, written
+from rates import usually
 from safetensors.torch import load_file
-from test_command import LOOP, NODE, are_equal, end, start
 
 HABITS = [sys.executable, habits.__file__]
-# Runs differ by chance.
-NOISE = 0.02
+FIVE_STEPS = "--local-steps 5"
 
 
-def local(habit, flags="", code=0, **variables):
-    line = f"local --no-page --export out {flags}"
-    return end(start(line, *HABITS, habit, "{member}", os.getcwd(), **variables), code)[1]
+def script_of(habit):
+    return [habits.__file__, habit, "{member}", os.getcwd()]
+
+
+def loop_with(*statements):
+    return [LOOP_FILE, "saved.pt", *statements]
 
 
 def accuracy(state):
@@ -33,24 +36,26 @@ def saved():
     return [torch.load(f"{member}.pt") for member in range(2)]
 
 
+@functools.cache
 def alone(habit):
     return [habits.accuracy(habits.train(habit, member)) for member in range(2)]
 
 
 @pytest.mark.parametrize("habit", ["slow", "scaler", "range_test", "thaw"])
-def test_scripts_end_with_the_exported_model_without_a_flag(habit):
-    err = local(habit)
+def test_scripts_end_with_the_exported_model_without_a_flag(local, habit):
+    run = local(script_of(habit))
     assert all(are_equal(own, load_file("out/model.safetensors")) for own in saved())
-    assert accuracy(saved()[0]) > max(alone(habit)) - NOISE
-    assert err.splitlines()[-1] == "all 2 scripts have ended with the run's last model" and "warning" not in err
+    assert accuracy(saved()[0]) > max(alone(habit))
+    assert run.all_agree and "warning" not in run.err
 
 
 @pytest.mark.parametrize("flags", ["", "--max-steps 360"])
-def test_the_classes_of_a_short_script_stay_in_the_model(flags):
-    local("unequal_epochs", flags)
+def test_the_classes_of_a_short_script_stay_in_the_model(local, flags):
+    local(script_of("unequal_epochs"), flags)
     assert are_equal(*saved()) and accuracy(saved()[0]) > 0.75 > 0.55 > max(alone("unequal_epochs"))
 
 
+@pytest.mark.slow
 def test_friends_with_scripts_of_different_lengths_end_together():
     script = [*HABITS, "unequal_epochs"]
     maker = start(f"share {NODE} --data-dir a", *script, "1", ".")
@@ -61,78 +66,79 @@ def test_friends_with_scripts_of_different_lengths_end_together():
         maker.kill()
     assert "your script has about 120 steps, and the longest one 360" in errs[1]
     assert all(err.splitlines()[-1] == "your script has ended with the run's last model" for err in errs)
-    assert are_equal(*saved()) and accuracy(saved()[0]) > 0.7
+    assert are_equal(*saved())
+    usually(accuracy(saved()[0]) > 0.7)
 
 
-def test_the_best_checkpoint_is_an_agreed_model():
-    err = local("best", "--local-steps 5")
+def test_the_best_checkpoint_is_an_agreed_model(local):
+    run = local(script_of("best"), FIVE_STEPS)
     assert min(map(accuracy, saved())) > 0.75 > 0.55 > max(alone("best"))
-    assert "weights that it has loaded" in err.splitlines()[-1]
+    assert "weights that it has loaded" in run.last_line
 
 
-def test_a_friends_average_does_not_keep_its_discarded_first_weights():
-    err = local("average")
+def test_a_friends_average_does_not_keep_its_discarded_first_weights(local):
+    run = local(script_of("average"))
     first, second = (torch.cat([value.flatten() for value in own.values()]) for own in saved())
-    assert torch.cosine_similarity(first, second, 0) > 0.99 and "looks at the model in nearly every step" in err
-    assert min(map(accuracy, saved())) > min(alone("average")) - NOISE and "their seeds differ" in err
+    assert torch.cosine_similarity(first, second, 0) > 0.99 and "looks at the model in nearly every step" in run.err
+    assert min(map(accuracy, saved())) > min(alone("average")) and run.seeds_differ
 
 
-def test_a_script_that_looks_in_each_step_takes_its_gradients_at_its_own_weights():
+def test_a_script_that_looks_in_each_step_takes_its_gradients_at_its_own_weights(local):
     # Steps are slow, as on a GPU, so that there would be time to show the agreed model.
     look = "import time; time.sleep(0.05); own = model[0].weight.clone(); model.state_dict()"
     check = "assert step < 10 or torch.equal(own, model[0].weight), step"
-    _, err = end(start("local --no-page --local-steps 5", *LOOP, "saved.pt", look, check, STEPS="60"))
+    err = local(loop_with(look, check), FIVE_STEPS, STEPS="60").err
     assert "looks at the model in nearly every step" in err
 
 
-def test_a_run_that_diverges_returns_with_a_lower_learning_rate():
-    assert "the run returns to the model after round" in local("unstable", "--local-steps 5")
-    # Runs end between 92 and 97 %. Alone or without the watch, the script ends at chance.
-    assert are_equal(*saved()) and accuracy(saved()[0]) > 0.5 > 0.25 > max(alone("unstable"))
-    shutil.rmtree("out")
-    local("unstable", "--local-steps 5", RUMORMILL_WATCH="0")
+def test_a_run_that_diverges_returns_with_a_lower_learning_rate(local):
+    run = local(script_of("unstable"), FIVE_STEPS)
+    assert run.rollbacks > 0
+    # Alone or without the watch, the script ends at chance.
+    assert are_equal(*saved()) and accuracy(saved()[0]) > 0.9 > 0.25 > max(alone("unstable"))
+    local(script_of("unstable"), FIVE_STEPS, RUMORMILL_WATCH="0")
     assert accuracy(saved()[0]) < 0.5
 
 
-def test_a_run_goes_on_after_rounds_that_its_first_member_cannot_send():
+def test_a_run_goes_on_after_rounds_that_its_first_member_cannot_send(local):
     spoil = "if not {member} and 40 < step < 70: model[0].bias.data += 1000"
-    out, err = end(start("local --no-page --local-steps 5", *LOOP, "saved.pt", spoil, STEPS="200"))
-    assert "so its round is not sent (4 so far)" in err and float(out) > 0.9
+    run = local(loop_with(spoil), FIVE_STEPS, STEPS="200")
+    assert "so its round is not sent (4 so far)" in run.err and float(run.out) > 0.9
 
 
-def test_a_run_returns_if_no_member_can_send_its_round():
+def test_a_run_returns_if_no_member_can_send_its_round(local):
     spoil = "if 60 < step < 90: model[5].weight.data += 1000 * torch.randn(2, 64)"
-    assert "the run returns" in end(start("local --no-page --local-steps 5", *LOOP, "saved.pt", spoil, STEPS="200"))[1]
+    assert local(loop_with(spoil), FIVE_STEPS, STEPS="200").rollbacks > 0
 
 
-def test_a_run_that_stays_ruined_exits_with_6():
+def test_a_run_that_stays_ruined_exits_with_6(local):
     # A huge learning rate would not do: it ends at the loss of guessing, which is about as high as the guard's limit.
     spoil = "optimizer.param_groups[0]['maximize'] = step > 60"
-    _, err = end(start("local --no-page --local-steps 5", *LOOP, "saved.pt", spoil, STEPS="400"), 6)
-    assert err.count("the run returns") >= 4 and "has diverged, and has not come down again" in err
+    run = local(loop_with(spoil), FIVE_STEPS, STEPS="400", is_ruined=True)
+    assert run.rollbacks == 4
 
 
-def test_one_member_whose_loss_diverges_rolls_nothing_back():
+def test_one_member_whose_loss_diverges_rolls_nothing_back(local):
     lie = "__import__('rumormill').member().log(1e6 if {member} and step > 40 else loss)"
-    assert "diverged" not in end(start("local --no-page --local-steps 5", *LOOP, "saved.pt", lie))[1]
+    assert local(loop_with(lie), FIVE_STEPS).rollbacks == 0
 
 
-def test_a_held_out_loss_is_watched():
+def test_a_held_out_loss_is_watched(local):
     log = "step % 20 == 0 and __import__('rumormill').member().log(held_out=50 if step == 60 else 1)"
-    assert "the run returns" in end(start("local --no-page --local-steps 5", *LOOP, "saved.pt", log))[1]
+    assert local(loop_with(log), FIVE_STEPS).rollbacks > 0
 
 
-def test_undone_steps_are_reported():
-    err = local("plain", "--max-steps 100")
+def test_undone_steps_are_reported(local):
+    err = local(script_of("plain"), "--max-steps 100").err
     assert "the run has ended after 100 steps" in err and "200 steps of your script came after the run's end" in err
 
 
-def test_parameters_that_thaw_unforeseen_get_a_new_run():
-    assert "training 2 gets a new run" in local("thaw", RUMORMILL_UNFREEZE="0")
+def test_parameters_that_thaw_unforeseen_get_a_new_run(local):
+    assert local(script_of("thaw"), RUMORMILL_UNFREEZE="0").runs == 2
     assert all(are_equal(own, load_file("out/model.safetensors")) for own in saved())
 
 
-def test_a_fixed_seed_gives_the_same_split_and_other_minibatches():
+def test_a_fixed_seed_gives_the_same_split_and_other_minibatches(local):
     source = f"""
 import sys, torch
 from torch.utils.data import DataLoader, random_split
@@ -145,12 +151,13 @@ for x in DataLoader(rows, 8, True, generator=torch.Generator().manual_seed(1)):
     optimizer.step()
 torch.save(seen, {os.getcwd()!r} + f"/{{sys.argv[1]}}.pt")
 """
-    _, err = end(start("local --no-page", sys.executable, "-c", source, "{member}"))
+    run = local([written(source), "{member}"])
     first, second = saved()
-    assert first[:8] != second[:8] and sorted(first) == sorted(second) and "seeds differ" not in err
+    assert first[:8] != second[:8] and sorted(first) == sorted(second) and not run.seeds_differ
 
 
 @pytest.mark.parametrize("line", ["export PYTHONPATH=.; exec python3", "PATH=$OLD:$PATH; PYTHONPATH=. python3"])
+@pytest.mark.slow
 def test_a_shell_script_may_replace_the_path_of_python(line):
     Path("train.sh").write_text(f"{line} {LOOP[1]} saved.pt\n")
     folder = str(Path(sys.executable).parent)
@@ -160,6 +167,7 @@ def test_a_shell_script_may_replace_the_path_of_python(line):
 
 
 @pytest.mark.parametrize("is_made", [True, False])
+@pytest.mark.slow
 def test_only_the_first_member_may_change_the_environment_of_uv_if_there_is_one(is_made):
     Path("pyproject.toml").touch()
     if is_made:
@@ -176,19 +184,19 @@ REFUSED = {
 
 
 @pytest.mark.parametrize("reason", REFUSED)
-def test_what_cannot_work_is_refused_at_once(reason):
+def test_what_cannot_work_is_refused_at_once(refusal, reason):
     loop = f"while True:\n model(torch.ones(100)).backward()\n {REFUSED[reason]}"
     source = f"import torch\nmodel = torch.nn.Linear(100, 1)\n{loop}"
-    assert reason in end(start("local --no-page --nodes 1", sys.executable, "-c", source), 1)[1]
+    assert reason in refusal([written(source)])
 
 
-def test_steps_by_hand_are_refused_also_without_backward():
+def test_steps_by_hand_are_refused_also_without_backward(refusal):
     source = """import torch
 model = torch.nn.Linear(100, 1, bias=False)
 while True:
     model.weight.data -= torch.autograd.grad(model(torch.ones(100)), model.weight)[0]
 """
-    assert "without `step`" in end(start("local --no-page --nodes 1", sys.executable, "-c", source), 1)[1]
+    assert "without `step`" in refusal([written(source)])
 
 
 def test_an_old_python_is_refused_before_it_trains():
@@ -264,9 +272,9 @@ torch.save(model.state_dict(), "0.pt")
     assert accuracy(saved()[0]) > 0.5
 
 
-def test_a_model_on_another_device_is_read_only_in_a_few_steps():
-    script = [sys.executable, str(Path(__file__).with_name("card.py")), os.path.abspath("{member}.pt")]
-    out, _ = end(start("local --no-page --local-steps 20 --export out", *script))
+def test_a_model_on_another_device_is_read_only_in_a_few_steps(local):
+    script = [str(Path(__file__).with_name("card.py")), os.path.abspath("{member}.pt")]
+    out = local(script, "--local-steps 20").out
     model = torch.nn.Sequential(torch.nn.BatchNorm1d(8), *habits.make_model()).eval()
     model.load_state_dict(load_file("out/model.safetensors"))
     assert all(are_equal(own, model.state_dict()) for own in saved())

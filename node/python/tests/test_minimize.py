@@ -16,6 +16,7 @@ import numpy as np
 import pytest
 import rumormill
 from friends import until
+from rates import usually
 from safetensors.numpy import load_file
 
 GUIDE = (Path(__file__).parents[2] / "docs/guides/black-boxes.md").read_text()
@@ -35,11 +36,13 @@ def minimize(f, x0=(0, 0, 0), **flags):
     return rumormill.minimize(f, x0, **{"sigma": 0.1, "evaluations": 2000, "no_page": True} | flags)
 
 
+@pytest.mark.slow
 def test_the_guides_pole_stays_up():
     found = {"__name__": "guide"}
     exec(CARTPOLE, found)
     # It falls after 10 steps at first, and the best is 500.
-    assert found["result"].fun < -450 and 1300 < found["result"].nfev <= 1500
+    assert 1300 < found["result"].nfev <= 1500
+    usually(found["result"].fun < -450)
 
 
 def test_parameters_go_far_each_at_its_own_scale_and_exports_have_them():
@@ -49,19 +52,21 @@ def test_parameters_go_far_each_at_its_own_scale_and_exports_have_them():
     x0 = {"small": np.zeros((2, 2), np.float32), "large": 0}
     result = minimize(f, x0, sigma={"small": 1e-6, "large": 1e3}, evaluations=6000, export="found")
     assert result.x["small"].dtype == np.float32 and not x0["small"].any()
-    assert np.allclose(result.x["small"], 5e-4, rtol=0.02) and np.isclose(result.x["large"], -2e5, rtol=0.05)
+    usually(np.allclose(result.x["small"], 5e-4, rtol=0.02) and np.isclose(result.x["large"], -2e5, rtol=0.05))
     assert all(np.allclose(own, result.x[name]) for name, own in load_file("found/model.safetensors").items())
     again = minimize(f, x0, sigma={"small": 1e-6, "large": 1e3}, evaluations=100, from_="found")
     assert np.isclose(again.report["loss"]["before"], result.fun, atol=0.1)
 
 
+@pytest.mark.slow
 def test_a_module_learns_from_a_plain_number():
     import torch
 
     model = torch.nn.Linear(2, 1)
     before = model.weight.clone()
     result = minimize(lambda own, seed: (own(torch.eye(2)) - 3).square().sum(), model, workers=1, evaluations=1000)
-    assert torch.equal(model.weight, before) and (result.x(torch.eye(2)) - 3).abs().max() < 0.1
+    assert torch.equal(model.weight, before)
+    usually((result.x(torch.eye(2)) - 3).abs().max() < 0.1)
 
 
 def test_a_friend_ends_with_the_same_point():
@@ -72,19 +77,23 @@ def test_a_friend_ends_with_the_same_point():
         with pytest.raises(rumormill.Error, match="the run has the sigma 0.1"):
             minimize(bowl(), sigma=1, ticket=ticket, data_dir="b", **NODE)
         theirs = rumormill.minimize(bowl(), np.ones(3), ticket=ticket, data_dir="b", **NODE)
-    assert np.array_equal(theirs.x, mine.result().x) and theirs.fun < 0.1 and theirs.nfev > 50
+    assert np.array_equal(theirs.x, mine.result().x)
+    usually(theirs.fun < 0.1 and theirs.nfev > 50)
 
 
+@pytest.mark.slow
 def test_audits_exclude_a_liar_if_seeds_repeat_and_nobody_otherwise(capsys):
     flags = {"nodes": 4, "workers": 1, "faulty": "1:sign-flip", "evaluations": 6000}
     report = minimize(bowl(), np.zeros(30), **flags).report
-    assert report["faulty"][0]["excluded_from_round"] and not report["honest_excluded_fraction"]
+    usually(report["faulty"][0]["excluded_from_round"] and not report["honest_excluded_fraction"])
     assert "cannot audit" not in capsys.readouterr().err
     result = minimize(lambda x, seed: ((x - 5) ** 2).sum() + os.urandom(1)[0] / 100, **flags)
-    assert "a liar can slow the run down" in capsys.readouterr().err and result.fun < 10
+    assert "a liar can slow the run down" in capsys.readouterr().err
+    usually(result.fun < 10)
     assert result.report["faulty"][0]["excluded_from_round"] is None
 
 
+@pytest.mark.slow
 def test_pairs_that_raise_crash_hang_or_give_no_number_are_dropped(capsys):
     def f(x, seed):
         if seed > 100 and x[0] > 1 and not os.path.exists("hung"):
@@ -96,10 +105,12 @@ def test_pairs_that_raise_crash_hang_or_give_no_number_are_dropped(capsys):
         return {1: np.nan, 2: None}.get(seed % 20, ((x - 5) ** 2).sum() + 0 / (seed % 20 - 3))
 
     result = minimize(f)
-    assert result.fun < 0.1 and 100 < result.dropped < 250 and os.path.exists("hung")
+    assert os.path.exists("hung")
+    usually(result.fun < 0.1 and 100 < result.dropped < 250)
     assert f"{result.dropped} of " in capsys.readouterr().err
 
 
+@pytest.mark.rate
 def test_a_function_that_fails_ends_the_run_and_the_point_is_kept():
     def f(x, seed):
         assert x[0] < 2, "too far"
@@ -115,6 +126,7 @@ def test_only_draws_name_sigma(capsys):
     assert "take a larger sigma" in capsys.readouterr().err
 
 
+@pytest.mark.rate
 def test_seconds_end_a_run_also_while_it_prepares():
     assert minimize(bowl(), evaluations=None, seconds=6).report["agreement"]["identical"]
     with pytest.raises(rumormill.Error, match="has not answered"):
@@ -144,6 +156,7 @@ def parameters(path):
     return {row["name"]: float(row["value"]) for row in csv.DictReader(path.read_text().splitlines())}
 
 
+@pytest.mark.slow
 def test_the_guides_game_is_tuned_alone_and_with_a_friend_that_gets_the_code(person):
     anna, ben = person("anna").write(**{"pig.py": PIG, "pig.csv": PIG_TABLE}), person("ben")
     anna.git("init")
@@ -151,7 +164,7 @@ def test_the_guides_game_is_tuned_alone_and_with_a_friend_that_gets_the_code(per
     anna.run(LOCAL.replace("local", "local --no-page"))
     # The best strategies hold at about 21, and risk more when they are behind.
     found = parameters(*anna.files("models/function/parameters.csv"))
-    assert 16 < found["hold"] < 28 and found["catch_up"] > 0
+    usually(16 < found["hold"] < 28 and found["catch_up"] > 0)
     share = anna.node(SHARE.replace("200000", "2000 --no-stay"))
     said = ben.node(f"join {share.ticket()}", answer="y").end()
     assert "torch" not in said and share.end().count("the agreed parameters: hold = ") == 1
@@ -163,7 +176,7 @@ def test_a_program_may_answer_once_and_end(person, read):
     program = f"import sys\nprint((float({read}.split()[1]) - 3) ** 2)"
     anna = person("anna").write(**{"once.py": program, "x.txt": "x 0"})
     anna.run(f"local --no-page --minimize x.txt --sigma 1 --evaluations 120 -- {sys.executable} -S once.py")
-    assert abs(parameters(*anna.files("models/*/parameters.csv"))["x"] - 3) < 1
+    usually(abs(parameters(*anna.files("models/*/parameters.csv"))["x"] - 3) < 1)
     assert "a black box has no rows" in anna.run("eval", 1)
     assert "only your function can use" in anna.run("predict --data x.txt", 1)
 
@@ -173,6 +186,7 @@ def test_a_wrong_sigma_is_refused_although_no_row_needs_it(person):
     assert "--sigma is -1, must be above 0" in anna.run("local --minimize pig.csv --sigma -1 -- python pig.py", 1)
 
 
+@pytest.mark.slow
 def test_page_and_metrics_have_the_value_and_the_calls_and_a_stopped_run_goes_on(person):
     anna = person("anna").write(**{"pig.py": PIG, "pig.csv": PIG_TABLE})
     flags = "--members 1 --no-mdns --listen 127.0.0.1:0 --page 127.0.0.1:0"

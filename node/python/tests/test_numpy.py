@@ -9,6 +9,7 @@ import numpy as np
 import pytest
 import rumormill
 from plane import ROWS, Plane
+from rates import usually
 
 LOOPBACK = {"listen": "127.0.0.1:0", "no_mdns": True, "no_page": True, "timeout": 100}
 
@@ -21,7 +22,7 @@ def test_the_model_holds_the_weights_that_were_judged(capsys):
     result = plane.local(evaluate=lambda rows: (plane.loss(rows)[0], plane.error()))
     assert result["agreement"]["identical"] and "IDENTICAL" in capsys.readouterr().err
     assert result["accuracy"]["mean"] == pytest.approx(plane.error())
-    assert plane.error() < 0.1
+    usually(plane.error() < 0.1)
 
 
 def test_held_out_rows_are_never_trained_on():
@@ -39,9 +40,11 @@ def test_losses_alone_train_by_probes():
     result = rumormill.local(
         plane.model, lambda rows: plane.loss(rows)[0], rows=ROWS, nodes=2, rounds=160, no_page=True
     )
-    assert result["passes"]["backward"] == 0 and plane.error() < 0.2
+    assert result["passes"]["backward"] == 0
+    usually(plane.error() < 0.2)
 
 
+@pytest.mark.rate
 def test_audits_exclude_a_liar():
     result = Plane().local(nodes=5, family="complete", faulty="1:sign-flip", rounds=400, audits=300)
     assert result["faulty"][0]["excluded_from_round"] and result["honest_excluded_fraction"] == 0
@@ -51,13 +54,15 @@ def test_shards_by_class_need_labels():
     plane = Plane()
     with pytest.raises(rumormill.Error, match="needs the class of each row"):
         plane.local(shards="dirichlet:1")
-    plane.local(shards="dirichlet:1", labels=["ab"[row % 2] for row in range(ROWS)], rounds=200)
-    assert plane.error() < 0.2
+    result = plane.local(shards="dirichlet:1", labels=["ab"[row % 2] for row in range(ROWS)], rounds=200)
+    assert result["agreement"]["identical"]
+    usually(plane.error() < 0.2)
 
 
 def test_an_interrupt_ends_with_the_model_so_far():
     plane = Plane(after_call=lambda calls: calls == 600 and os.kill(os.getpid(), signal.SIGINT))
-    assert plane.local(rounds=10**7, step=SMALL_STEP)["per_node"][0]["stopped"] and plane.error() < 0.5
+    assert plane.local(rounds=10**7, step=SMALL_STEP)["per_node"][0]["stopped"]
+    usually(plane.error() < 0.5)
 
 
 def test_an_exception_reaches_the_caller_and_the_model_so_far_is_kept():
@@ -65,7 +70,7 @@ def test_an_exception_reaches_the_caller_and_the_model_so_far_is_kept():
     with pytest.raises(ZeroDivisionError):
         plane.local(rounds=1000, step=SMALL_STEP)
     assert (plane.model["weights"] == 0.5).all()
-    assert Plane().local(rounds=2, from_="own-rows")["loss"]["before"] < 2
+    usually(Plane().local(rounds=2, from_="own-rows")["loss"]["before"] < 2)
 
 
 def test_a_run_can_begin_with_an_export():
@@ -114,7 +119,8 @@ def test_friends_end_with_the_same_weights_and_other_programs_are_refused():
             with pytest.raises(rumormill.Error, match=says):
                 join(*wrong)
         assert join(friend)["state_hash"] == shared.result()["state_hash"]
-    assert (maker.model["weights"] == friend.model["weights"]).all() and friend.error() < 0.1
+    assert (maker.model["weights"] == friend.model["weights"]).all()
+    usually(friend.error() < 0.1)
 
 
 def test_friends_with_rows_of_their_own_end_with_the_same_weights():
@@ -125,4 +131,5 @@ def test_friends_with_rows_of_their_own_end_with_the_same_weights():
         ticket, flags = tickets.get(timeout=60), {"rows": ROWS - 300, "data_dir": "friend", **LOOPBACK}
         joined = rumormill.join(ticket, friend.model, lambda rows: friend.loss(rows + 300), **flags)
         assert joined["state_hash"] == shared.result()["state_hash"] and joined["passes"]["backward"] > 0
-    assert (maker.model["weights"] == friend.model["weights"]).all() and friend.error() < 0.2
+    assert (maker.model["weights"] == friend.model["weights"]).all()
+    usually(friend.error() < 0.2)

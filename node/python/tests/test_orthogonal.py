@@ -4,15 +4,15 @@ import copy
 import math
 import re
 import sys
-from pathlib import Path
 
 import pytest
 import torch
+from commands import are_equal, end, start, written
+from rates import usually
 from rumormill import _device, _orthogonal
 from rumormill._group import Group
 from rumormill._orthogonal import Orthogonalizer, hidden_matrices
 from rumormill._weights import Weights, optimized
-from test_command import are_equal, end, start
 from torch import nn
 
 
@@ -159,23 +159,24 @@ torch.save(model.state_dict(), f"{sys.argv[2]}/{os.environ.get('RANK', 0)}.pt")
 """
 
 
-def train(flags, *runner, **variables):
-    Path("train.py").write_text(SCRIPT)
-    script = [sys.executable, *runner, "train.py", "{member}", str(Path.cwd())]
-    out, err = end(start(f"local --no-page --local-steps 4 {flags}", *script, **variables))
-    return float(re.search(r"last loss ([\d.]+)", out)[1]), err
+def last_loss(out):
+    return float(re.search(r"last loss ([\d.]+)", out)[1])
 
 
-def test_a_run_says_so_and_learns_more_also_beside_a_member_that_does_not():
-    plain, said = train("--nodes 4 --no-orthogonalize")
-    assert "orthogonalize" not in said
-    loss, said = train("--nodes 4", PLAIN="3")
-    assert "--no-orthogonalize switches it off" in said and "left out" not in said and "warning" not in said
-    assert loss < 0.95 * plain, (loss, plain)
+def test_a_run_learns_more_also_beside_a_member_that_does_not(local):
+    script = [written(SCRIPT), "{member}", "."]
+    plain = local(script, "--local-steps 4 --no-orthogonalize", nodes=4)
+    run = local(script, "--local-steps 4", nodes=4, PLAIN="3")
+    assert "orthogonalize" not in plain.err and "left out" not in run.err and "warning" not in run.err
+    assert last_loss(run.out) < 0.95 * last_loss(plain.out)
 
 
-def test_the_ranks_of_a_group_keep_equal_weights():
-    torchrun = "-m", "torch.distributed.run", "--standalone", "--nproc-per-node=2"
-    # Plain SGD ends at about 9.6.
-    assert train("--nodes 1 --max-steps 500", *torchrun)[0] < 9
+@pytest.mark.slow
+def test_a_run_says_so_and_the_ranks_of_a_group_keep_equal_weights():
+    torchrun = sys.executable, "-m", "torch.distributed.run", "--standalone", "--nproc-per-node=2"
+    line = "local --no-page --local-steps 4 --nodes 1 --max-steps 500"
+    out, err = end(start(line, *torchrun, written(SCRIPT), "0", "."))
+    assert "--no-orthogonalize switches it off" in err
     assert are_equal(torch.load("0.pt"), torch.load("1.pt"))
+    # Plain SGD ends at about 9.6.
+    usually(last_loss(out) < 9)

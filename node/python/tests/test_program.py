@@ -7,6 +7,7 @@ import sys
 from pathlib import Path
 
 import pytest
+from rates import usually
 from rumormill._command import binary
 
 PLAIN = Path(__file__).parent.parent / "examples/plain.py"
@@ -25,12 +26,14 @@ def run(line, program=None, code=0):
 def test_the_plain_client_finds_its_line(flag):
     # After 200 rounds, three of 36 runs were off by 0.1. After 1,000, all had a loss below 0.0001.
     ended = run(f"local --no-page --nodes 2 --rounds 1000 {flag}", shlex.join([sys.executable, str(PLAIN)]))
-    assert "y = 3.0 x + 1.0" in ended.stderr and "IDENTICAL" in ended.stdout
+    assert "IDENTICAL" in ended.stdout
+    usually("y = 3.0 x + 1.0" in ended.stderr)
 
 
 def test_a_killed_program_is_started_again_and_can_save_at_its_end():
     ended = run("local --json --no-page --nodes 2 --rounds 200", f"{PLANE} itself")
-    assert "has ended, so it is started again" in ended.stderr and json.loads(ended.stdout)["loss"]["mean"] < 0.1
+    assert "has ended, so it is started again" in ended.stderr
+    usually(json.loads(ended.stdout)["loss"]["mean"] < 0.1)
     assert Path("weights.npy").exists()
 
 
@@ -41,7 +44,8 @@ def test_a_killed_node_goes_on_and_its_model_is_read_without_the_program():
     run(NODE, f"{PLANE} node", code=-9)
     ended = run(NODE, PLANE)
     result = json.loads(ended.stdout)
-    assert "resumed from the log" in ended.stderr and result["loss"] < 0.1
+    assert "resumed from the log" in ended.stderr
+    usually(result["loss"] < 0.1)
     assert json.loads(run("verify a --json").stdout)["state_hash"] == result["state_hash"]
     assert json.loads(run("eval --data-dir a --json", PLANE).stdout)["loss"] == result["loss"]
     run("export --data-dir a")
@@ -63,5 +67,7 @@ def test_a_killed_node_goes_on_and_its_model_is_read_without_the_program():
 )
 def test_a_broken_program_gets_one_sentence(right, wrong, says):
     Path("broken.py").write_text(PLAIN.read_text().replace(right, wrong))
-    ended = run("local --no-page --program-timeout 3", shlex.join([sys.executable, "broken.py"]), code=1)
+    # Only the program that never answers may meet its limit.
+    limit_s = 3 if wrong == "continue" else 100
+    ended = run(f"local --no-page --program-timeout {limit_s}", shlex.join([sys.executable, "broken.py"]), code=1)
     assert says in ended.stderr.splitlines()[-1]

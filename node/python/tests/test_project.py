@@ -6,6 +6,7 @@ import shutil
 import sys
 from pathlib import Path
 
+import pytest
 from friends import SCRIPT
 
 SHARE = "share --with-code --include data -- python train.py"
@@ -57,6 +58,7 @@ def test_files_without_git_are_sent_only_after_a_question(person):
     assert "--with-code sends a script" in creator.node("share --with-data -- python train.py").end(2)
 
 
+@pytest.mark.slow
 def test_changed_files_never_run_and_large_ones_come_from_all_holders(person):
     creator = with_project(person("anna", STEPS="100000", PACE="0.02"))
     large = creator.folder / "data/large.bin"
@@ -80,6 +82,7 @@ def test_changed_files_never_run_and_large_ones_come_from_all_holders(person):
     assert third.files("*/project/files/data/large.bin")[0].read_bytes() == first
 
 
+@pytest.mark.slow
 def test_uv_makes_the_environment_and_without_it_the_friend_is_told(person):
     creator = with_project(person("anna")).write(**{"requirements.txt": "tqdm\n"})
     creator.git("add", "requirements.txt")
@@ -107,6 +110,7 @@ esac""")
     assert "--requirements requirements.txt" in installs[1]
 
 
+@pytest.mark.slow
 def test_a_friends_own_command_runs_in_the_project_only_if_its_script_is_not_here(person):
     share = with_project(person("anna")).node(SHARE.replace("share", "share --members 3"))
     own = person("ben").write(**{"train.py": SCRIPT, "data/slope.txt": "2"})

@@ -1,7 +1,9 @@
 """The creator sees how far its friends are, and mends its project in one step."""
 
 import json
+import time
 
+import pytest
 from friends import SCRIPT
 
 SHARE = "share --with-code -- python train.py"
@@ -16,6 +18,7 @@ def with_script(creator, script):
     return creator
 
 
+@pytest.mark.slow
 def test_a_forgotten_folder_is_added_while_the_friend_waits(person):
     creator = with_script(person("anna"), NEEDS_DATA)
     share = creator.node(SHARE)
@@ -39,6 +42,7 @@ def test_a_forgotten_folder_is_added_while_the_friend_waits(person):
     assert "last slope 2.0" in again.end() and "Ben has begun to train" in again.said()
 
 
+@pytest.mark.slow
 def test_a_friends_lines_stay_at_home_unless_it_agrees(person):
     share = with_script(person("anna"), NEEDS_DATA).node(SHARE)
     join = f"join {share.ticket()} --trust {share.line('--trust').split()[-1]}"
@@ -52,6 +56,7 @@ def test_a_friends_lines_stay_at_home_unless_it_agrees(person):
     share.line("FileNotFoundError")
 
 
+@pytest.mark.slow
 def test_a_friend_that_trains_follows_a_change_from_the_present_model(person):
     creator = with_script(person("anna"), SCRIPT)
     share = creator.node(WITH_DATA, **SLOW)
@@ -72,6 +77,7 @@ def test_a_friend_that_trains_follows_a_change_from_the_present_model(person):
     assert "first slope 2" in again.said()
 
 
+@pytest.mark.slow
 def test_a_script_with_another_model_begins_with_its_own_weights_also_after_a_crash(person):
     creator = with_script(person("anna"), SCRIPT)
     alone = SHARE.replace("share", "share --members 1")
@@ -81,3 +87,19 @@ def test_a_script_with_another_model_begins_with_its_own_weights_also_after_a_cr
     assert "first slope 2" in said and "another model" not in said
     said = creator.write(**{"train.py": SCRIPT.replace("64", "32")}).node(alone, answer="y").end()
     assert "the changed script has another model" in said and "first slope 0" in said
+
+
+@pytest.mark.slow
+def test_the_creator_of_a_changed_project_waits_for_a_friend_that_takes_its_time(person):
+    creator, friend = with_script(person("anna"), SCRIPT), person("ben")
+    share = creator.node(SHARE)
+    join = f"join {share.ticket()}"
+    friend.node(join, answer="y").end()
+    share.end()
+    again = creator.write(**{"train.py": SCRIPT + "#"}).node(SHARE.replace("share", "share --train-on"))
+    again.ticket()
+    # The run of a script's later training is given up after 30 s. This one must outlast that.
+    time.sleep(33)
+    assert "trains alone" not in again.said()
+    assert "Run it?" in friend.node(join, answer="y").end()
+    assert "trains alone" not in again.end()

@@ -8,9 +8,8 @@ import zipfile
 from pathlib import Path
 
 import pytest
+from friends import OWN_LOOP
 
-# It learns one number without PyTorch, and is quick to start.
-SCRIPT = (Path(__file__).parent.parent / "examples/own_loop.py").read_text()
 PROJECT = '[project]\nname = "mine"\nversion = "1"\nrequires-python = ">=3.10"\ndependencies = ["{}"]\n'
 
 
@@ -119,7 +118,7 @@ def trained(creator, friend, line, **more):
 @pytest.mark.parametrize("lock", ["uv.lock", "poetry.lock", None])
 def test_a_friend_gets_the_locked_versions(anna, person, lock):
     offline = wheels(Path("wheels").absolute())
-    script = SCRIPT + "if 'ben' in os.getcwd(): print('kit', __import__('kit').VERSION)"
+    script = OWN_LOOP + "if 'ben' in os.getcwd(): print('kit', __import__('kit').VERSION)"
     anna.write(**{"train.py": script, "pyproject.toml": PROJECT.format("kit<2")})
     if lock == "uv.lock":
         subprocess.run(["uv", "lock", "-q"], cwd=anna.folder, env=anna.variables | offline, check=True)
@@ -131,7 +130,7 @@ def test_a_friend_gets_the_locked_versions(anna, person, lock):
 
 
 def test_a_shell_script_finds_python_by_either_name_and_an_empty_folder_arrives(anna, person):
-    anna.write(**{"train.py": SCRIPT + "open('private/model', 'w')", "run.sh": "#!/bin/sh\npython train.py"})
+    anna.write(**{"train.py": OWN_LOOP + "open('private/model', 'w')", "run.sh": "#!/bin/sh\npython train.py"})
     (anna.folder / "run.sh").chmod(0o700)
     (anna.folder / "absent").symlink_to("none")
     commit(anna)

@@ -10,6 +10,7 @@ import pytest
 import rumormill
 import torch
 from loop import accuracy, make_model, minibatch
+from rates import usually
 from rumormill._discover import discover
 from rumormill._fragments import Fragments
 from safetensors.torch import load_file
@@ -42,6 +43,7 @@ def assert_is_exported(model):
     assert all(torch.equal(exported[name].to(value.dtype), value) for name, value in own.items())
 
 
+@pytest.mark.slow
 def test_friends_end_with_the_same_weights_although_one_is_compiled_and_pauses():
     tickets, models = queue.Queue(), [make_model(), make_model()]
 
@@ -62,7 +64,7 @@ def test_friends_end_with_the_same_weights_although_one_is_compiled_and_pauses()
         friend = train(models[1], torch.compile(models[1]), data_dir="b", ticket=tickets.get(timeout=60))
         assert {friend, maker.result()} == {0, 1}
     assert all(map(torch.equal, models[0].state_dict().values(), models[1].state_dict().values()))
-    assert accuracy(models[1]) > 0.85
+    usually(accuracy(models[1]) > 0.85)
 
 
 def test_several_optimizers_make_one_step_and_later_steps_change_nothing():
@@ -92,7 +94,7 @@ def test_a_step_that_the_scaler_skips_counts_and_the_last_steps_are_sent():
             scaler.update()
         assert run.step == 101
     assert_is_exported(model)
-    assert accuracy(model) > 0.8
+    usually(accuracy(model) > 0.8)
 
 
 @pytest.mark.parametrize("dtype", [torch.float32, torch.bfloat16, torch.float64])
@@ -109,7 +111,8 @@ def test_tied_frozen_and_unused_numbers_stay_as_they_are(dtype):
             optimizer.zero_grad()
             loss.backward()
             optimizer.step()
-    assert loss < 0.5 and not model[0].weight[0].any() and torch.equal(model[1].weight, first[1].weight)
+    assert not model[0].weight[0].any() and torch.equal(model[1].weight, first[1].weight)
+    usually(loss < 0.5)
     for now, before in (model[0].weight[20:], first[0].weight[20:]), (model.unused.weight, first.unused.weight):
         assert (now - before).abs().max() <= 2**-22
     assert_is_exported(model)
@@ -224,7 +227,7 @@ def test_an_interrupted_exchange_spoils_nothing(place, monkeypatch):
         for _ in range(200):
             take_step(model, optimizer)
     assert_is_exported(model)
-    assert accuracy(model) > 0.8
+    usually(accuracy(model) > 0.8)
 
 
 def test_a_frozen_tensor_that_changes_is_named(capsys):

@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 import rumormill
 import torch
-import transformers
+from rates import usually
 from rumormill._torch import TorchModel
 from safetensors.numpy import load_file
 from torch import nn
@@ -35,12 +35,13 @@ def example(name):
 
 
 @pytest.mark.parametrize("dtype", [torch.float32, torch.bfloat16])
+@pytest.mark.slow
 def test_a_module_with_dropout_learns_and_loads_its_export(dtype, capsys):
     def module():
         return nn.Sequential(nn.Linear(8, 512), nn.ReLU(), nn.Dropout(0.1), nn.Linear(512, 2)).to(dtype)
 
     model, loaded = module(), module()
-    assert train(model, rounds=300, export="out") > 0.9
+    usually(train(model, rounds=300, export="out") > 0.9)
     assert "for the same rows and seed" not in capsys.readouterr().err
     loaded.load_state_dict(
         {name: torch.from_numpy(value) for name, value in load_file("out/model.safetensors").items()}
@@ -75,6 +76,7 @@ def test_statistics_fit_the_final_weights_unless_they_are_pretrained():
         assert torch.allclose(model[1].running_var, variances, rtol=0.3 * is_training)
 
 
+@pytest.mark.rate
 def test_a_loss_may_take_derivatives_itself():
     model = nn.Linear(1, 1, bias=False)
 
@@ -86,6 +88,7 @@ def test_a_loss_may_take_derivatives_itself():
     assert model.weight.item() == pytest.approx(2, 0.1)
 
 
+@pytest.mark.rate
 def test_a_policy_learns_from_rewards():
     model, x = nn.Linear(4, 4), torch.randn(500, 4)
 
@@ -99,6 +102,7 @@ def test_a_policy_learns_from_rewards():
     assert rumormill.local(model, loss, rows=500, rounds=200, **SHORT)["loss"]["mean"] < -0.7
 
 
+@pytest.mark.rate
 def test_the_same_row_gets_new_random_numbers_in_each_step():
     model, draws = nn.Linear(1, 1), set()
 
@@ -136,7 +140,8 @@ def test_padding_stays_and_a_loop_around_the_call_changes_nothing():
             )["loss"]
     finally:
         socket.setdefaulttimeout(None)
-    assert loss["mean"] < loss["before"] / 2 and not model[0].weight[0].any()
+    assert not model[0].weight[0].any()
+    usually(loss["mean"] < loss["before"] / 2)
 
 
 def test_likely_mistakes_are_named():
@@ -160,7 +165,10 @@ def test_likely_mistakes_are_named():
         rumormill.local(model, lambda rows: (model(torch.ones(1)) * outside).square().sum(), rows=90, rounds=2, **SHORT)
 
 
+@pytest.mark.slow
 def test_the_adapters_example_tells_good_from_bad():
+    import transformers
+
     words = ["[PAD]", "[UNK]", "[CLS]", "[SEP]", "[MASK]", "good", "bad", "film"]
     Path("words.txt").write_text("\n".join(words))
     transformers.BertTokenizerFast("words.txt").save_pretrained("tiny")
@@ -168,5 +176,5 @@ def test_the_adapters_example_tells_good_from_bad():
     config = transformers.BertConfig(vocab_size=len(words), **sizes, initializer_range=0.2)
     transformers.BertModel(config).save_pretrained("tiny")
     Path("texts.csv").write_text("text,label\n" + "good film,yes\nbad film,no\n" * 40)
-    assert example("adapters.py")("tiny", "texts.csv", rounds=64, **SHORT)["accuracy"]["mean"] > 0.9
+    usually(example("adapters.py")("tiny", "texts.csv", rounds=64, **SHORT)["accuracy"]["mean"] > 0.9)
     assert Path("adapter/adapter_config.json").exists()

@@ -10,13 +10,12 @@ import numpy
 import pytest
 import rumormill
 import torch
+from commands import LOOP, NODE, are_equal, end, start, written
+from played import ALL_AGREE
 from rumormill._watch import Seeds
 from safetensors.torch import load_file
-from test_command import LOOP, NODE, are_equal, end, start
-from test_habits import HABITS, NOISE, accuracy, alone, local, saved
+from test_habits import FIVE_STEPS, HABITS, accuracy, alone, loop_with, saved, script_of
 from test_together import ALONE
-
-ALL_AGREE = "all 2 scripts have ended with the run's last model"
 
 
 def friends(habit, creator=(), friend=(), flags=""):
@@ -30,15 +29,9 @@ def friends(habit, creator=(), friend=(), flags=""):
         maker.kill()
 
 
-def written(source):
-    """The command of a script in a file. Only there can its loops be read."""
-    Path("train.py").write_text(source)
-    return [sys.executable, "train.py"]
-
-
-def test_an_average_that_is_swapped_in_is_saved_and_training_goes_on_from_the_live_weights():
-    local("swapped_average")
-    assert min(map(accuracy, saved())) > max(alone("swapped_average")) - NOISE
+def test_an_average_that_is_swapped_in_is_saved_and_training_goes_on_from_the_live_weights(local):
+    local(script_of("swapped_average"))
+    assert min(map(accuracy, saved())) > max(alone("swapped_average"))
 
 
 @pytest.mark.parametrize("is_shown", [False, True])
@@ -58,13 +51,13 @@ def test_weights_that_a_script_prunes_stay_zero(is_shown):
 
 
 @pytest.mark.parametrize(("habit", "runs"), [("prune", 1), ("lottery_ticket", 2)])
-def test_the_steps_of_others_do_not_fill_a_pruned_matrix(habit, runs):
-    assert local(habit).count("gets a new run") == runs - 1
+def test_the_steps_of_others_do_not_fill_a_pruned_matrix(local, habit, runs):
+    assert local(script_of(habit)).runs == runs
     assert all(0.5 <= (own["2.weight"] == 0).float().mean() < 0.55 for own in saved())
-    assert min(map(accuracy, saved())) > min(alone(habit)) - NOISE
+    assert min(map(accuracy, saved())) > min(alone(habit))
 
 
-def test_zeros_with_which_a_model_begins_get_the_steps_of_others():
+def test_zeros_with_which_a_model_begins_get_the_steps_of_others(local):
     source = """import sys, torch
 model, own = torch.nn.Linear(64, 2), torch.arange(64) % 2 == int(sys.argv[1])
 torch.nn.init.zeros_(model.weight)
@@ -76,7 +69,7 @@ for step in range(300):
     optimizer.step()
 assert model.weight.min() > 0.5
 """
-    assert end(start("local --no-page", *written(source), "{member}"))[1].splitlines()[-1] == ALL_AGREE
+    assert local([written(source), "{member}"]).all_agree
 
 
 def test_a_script_with_lbfgs_is_told_that_it_may_do_better_alone(capsys):
@@ -99,13 +92,14 @@ def test_weights_that_a_script_loads_last_outlast_the_block():
 
 
 @pytest.mark.parametrize(("habit", "runs"), [("folds", 3), ("new_head", 2), ("search", 4), ("long_search", 9)])
-def test_each_training_gets_a_run_and_the_export_is_the_last_one(habit, runs):
-    err = local(habit)
-    assert err.count("gets a new run") == runs - 1 and err.splitlines()[-1] == ALL_AGREE and "warning" not in err
+def test_each_training_gets_a_run_and_the_export_is_the_last_one(local, habit, runs):
+    run = local(script_of(habit))
+    assert run.runs == runs and run.all_agree and "warning" not in run.err
     assert all(are_equal(own, load_file("out/model.safetensors")) for own in saved())
 
 
 @pytest.mark.parametrize(("habit", "flags"), [("folds", ""), ("search", "--admission invited --members 2")])
+@pytest.mark.rate
 def test_friends_go_from_run_to_run_with_one_ticket(habit, flags):
     for err in friends(habit, flags=flags):
         assert err.count("the run is at") == 1 and "trains alone" not in err
@@ -114,20 +108,34 @@ def test_friends_go_from_run_to_run_with_one_ticket(habit, flags):
     end(start("verify a"))
 
 
-def test_members_whose_models_differ_train_alone_and_meet_again():
-    err = local("unseeded_search")
-    assert "each script has its training 2 alone" in err and err.splitlines()[-1] == ALL_AGREE
+def test_members_whose_models_differ_train_alone_and_meet_again(local):
+    run = local(script_of("unseeded_search"))
+    assert run.runs == 2 and run.all_agree
+
+
+@pytest.mark.parametrize(
+    ("habit", "says"),
+    [("unseeded_search", "each script has its training 2 alone"), ("reload", "not all of them have begun it")],
+)
+@pytest.mark.slow
+def test_the_command_says_why_a_training_gets_no_run(habit, says):
+    assert says in end(start("local --no-page", sys.executable, *script_of(habit)))[1]
+
+
+@pytest.mark.rate
+def test_friends_whose_models_differ_train_alone_and_meet_again():
     creator, friend = friends("unseeded_search")
     assert "begins with 1 of the 2 members" in creator and "training 2 of your script trains alone" in friend
     assert "training 3 of your script joins" in friend and creator.count("begins with 1 of") == 1
 
 
-def test_a_reset_at_one_member_stays_and_does_not_reach_the_other():
-    err = local("reload")
-    assert "not all of them have begun it" in err and "but not all others have" in err.splitlines()[-1]
-    assert accuracy(saved()[0]) > max(alone("plain")) - NOISE > accuracy(saved()[1])
+def test_a_reset_at_one_member_stays_and_does_not_reach_the_other(local):
+    run = local(script_of("reload"))
+    assert run.runs == 1 and "but not all others have" in run.last_line
+    assert accuracy(saved()[0]) > alone("plain")[0] > accuracy(saved()[1]) + 0.02
 
 
+@pytest.mark.slow
 def test_a_script_does_not_join_the_run_of_a_later_training():
     command, script = f"share {NODE} --members 1 --data-dir a", [*HABITS, "new_head", "0", "."]
     end(start(command, *script))
@@ -137,9 +145,9 @@ def test_a_script_does_not_join_the_run_of_a_later_training():
     assert "must be a number" in end(start(command, *script, RUMORMILL_TRAINING="x"), 2)[1]
 
 
-def test_a_model_that_is_trained_within_the_loop_leaves_the_run_alone():
-    err = local("probed")
-    assert "new run" not in err and err.splitlines()[-1] == f"{ALL_AGREE}; it has also trained another model alone"
+def test_a_model_that_is_trained_within_the_loop_leaves_the_run_alone(local):
+    run = local(script_of("probed"))
+    assert run.runs == 1 and run.last_line == f"{ALL_AGREE}; it has also trained another model alone"
 
 
 def fold_by_data(model, optimizer):
@@ -197,7 +205,7 @@ def test_only_a_reset_ends_the_training_of_one_model(script, trainings, capsys):
     assert capsys.readouterr().err.count("gets a new run") == trainings - 1
 
 
-def test_a_generator_stays_in_the_run_when_its_critic_comes():
+def test_a_generator_stays_in_the_run_when_its_critic_comes(local):
     source = """import torch
 def step(model, optimizer):
     optimizer.zero_grad(), model(torch.randn(4, 100)).square().mean().backward(), optimizer.step()
@@ -210,11 +218,11 @@ critics = torch.optim.Adam(critic.parameters())
 for _ in range(30):
     step(critic, critics), step(maker, makers)
 """
-    assert end(start("local --no-page --export out", *written(source)))[1].splitlines()[-1] == ALL_AGREE
+    assert local([written(source)]).all_agree
     assert {"maker.weight", "critic.weight"} < load_file("out/model.safetensors").keys()
 
 
-def test_the_last_steps_of_a_model_that_a_function_drops_are_sent():
+def test_the_last_steps_of_a_model_that_a_function_drops_are_sent(local):
     source = """import itertools, torch
 def main():
     model = torch.nn.Linear(100, 1, bias=False)
@@ -224,7 +232,7 @@ def main():
         optimizer.step()
 main()
 """
-    end(start("local --no-page --nodes 1 --local-steps 100 --group 1 --export out", *written(source)))
+    local([written(source)], "--local-steps 100 --group 1", nodes=1)
     assert load_file("out/model.safetensors")["weight"].mean() == pytest.approx(0.3, rel=0.1)
 
 
@@ -235,7 +243,18 @@ def test_a_block_has_a_run_for_each_training():
     assert run.step == habits.STEPS and are_equal(model.state_dict(), load_file("out/model.safetensors"))
 
 
-def test_a_started_script_may_have_several_blocks():
+def test_members_learn_within_a_block(local):
+    source = f"""import sys; sys.path.append({str(Path(__file__).parent)!r})
+import habits, rumormill
+with rumormill.together(model := habits.make_model()):
+    habits.fit(model, member=int(sys.argv[1]))
+print(habits.accuracy(model))
+"""
+    # Each member has half of the classes.
+    assert float(local([written(source), "{member}"]).out) > 0.75
+
+
+def test_a_started_script_may_have_several_blocks(local):
     source = f"""import sys; sys.path.append({str(Path(__file__).parent)!r})
 import contextlib, habits, rumormill
 for divisor in range(2):
@@ -243,12 +262,12 @@ for divisor in range(2):
         habits.fit(model, 40), 1 / divisor
     habits.fit(habits.make_model(), 5)
 """
-    err = end(start("local --no-page", *written(source)))[1]
-    assert err.count("gets a new run") == 1 and err.splitlines()[-1] == ALL_AGREE
+    run = local([written(source)])
+    assert run.runs == 2 and run.all_agree
 
 
 @pytest.mark.parametrize("loop", ["for _ in range(50)", "while len(steps) - 50"])
-def test_a_model_that_the_script_drops_is_freed(loop):
+def test_a_model_that_the_script_drops_is_freed(local, loop):
     source = f"""import sys; sys.path.append({str(Path(__file__).parent)!r})
 import gc, habits, torch, weakref
 model, steps = torch.nn.Sequential(torch.nn.BatchNorm1d(8), habits.make_model()), []
@@ -261,33 +280,35 @@ del model, optimizer
 gc.collect()
 print(sum(own() is not None for own in held))
 """
-    assert end(start("local --no-page", *written(source)))[0] == "0\n"
+    assert local([written(source)]).out == "0\n"
 
 
-def test_the_last_line_compares_the_weights_themselves():
+def test_the_last_line_compares_the_weights_themselves(local):
     change = "if step == 119 and {member}: model[0].bias.data[3] += 1e-3"
-    assert "but not all others have" in end(start("local --no-page", *LOOP, "saved.pt", change))[1].splitlines()[-1]
+    assert "but not all others have" in local(loop_with(change)).last_line
 
 
-def test_members_whose_classes_have_other_numbers_are_told():
-    assert "far higher with the agreed model" in local("own_numbers")
+def test_members_whose_classes_have_other_numbers_are_told(local):
+    assert "far higher with the agreed model" in local(script_of("own_numbers")).err
 
 
+@pytest.mark.slow
 def test_all_members_are_told_of_other_seeds():
     assert all("their seeds differ" in err for err in friends("plain"))
 
 
-def test_the_guard_sees_the_loss_of_a_closure():
-    assert "the run returns" in local("closure", "--local-steps 5")
+def test_the_guard_sees_the_loss_of_a_closure(local):
+    assert local(script_of("closure"), FIVE_STEPS).rollbacks > 0
     assert accuracy(saved()[0]) > 0.8 > max(alone("closure"))
 
 
-def test_a_loss_that_rises_by_design_costs_no_learning_rate():
-    err = local("curriculum", "--local-steps 5")
-    assert "its task has changed" in err and err.count("the run returns") <= 2
-    assert accuracy(saved()[0]) > max(alone("curriculum")) - NOISE
+def test_a_loss_that_rises_by_design_costs_no_learning_rate(local):
+    run = local(script_of("curriculum"), FIVE_STEPS)
+    assert "its task has changed" in run.err and run.rollbacks <= 1
+    assert accuracy(saved()[0]) > max(alone("curriculum"))
 
 
+@pytest.mark.slow
 def test_only_the_first_member_writes_beside_the_project():
     for folder in "out", "project":
         os.mkdir(folder)
@@ -301,6 +322,7 @@ def test_only_the_first_member_writes_beside_the_project():
     assert Path("../out/log.txt").read_text() == "old old  0\n" and torch.load("../last.pt") == 0
 
 
+@pytest.mark.rate
 def test_a_friend_that_is_too_late_for_a_rehearsal_joins_the_real_training():
     source = f"""import os, sys, time; sys.path.append({str(Path(__file__).parent)!r})
 import habits
@@ -314,7 +336,7 @@ def after(step):
     if not os.path.exists('joined'): time.sleep(0.1)
 habits.fit(habits.make_model(), 1000, after)
 """
-    maker = start(f"share {NODE} --members 1 --data-dir a", *written(source))
+    maker = start(f"share {NODE} --members 1 --data-dir a", sys.executable, written(source))
     try:
         join = f"{maker.stdout.readline().removeprefix('rumormill')} {NODE} --data-dir b"
         err = end(start(join, sys.executable, "train.py", "friend"))[1]

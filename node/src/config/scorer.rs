@@ -198,7 +198,9 @@ mod tests {
     fn program(command: &str) -> RewardProgram {
         let Reward::Command { hash, text } = reward(command).unwrap() else { panic!("a command") };
         let program = RewardProgram::new(command, &hash, &text).unwrap();
-        RewardProgram { batch_time: Duration::from_millis(300), ..program }
+        // Only a program that never answers may meet its limit.
+        let limit_ms = if command == "sleep 100" { 100 } else { 60_000 };
+        RewardProgram { batch_time: Duration::from_millis(limit_ms), ..program }
     }
 
     fn score(program: &RewardProgram, count: usize) -> Option<Vec<f64>> {
@@ -239,9 +241,10 @@ mod tests {
         // The shell's own process keeps the pipe open, and the text is longer than the pipe.
         let program = program("sh -c 'head -c 1 > /dev/null; echo 1; echo 2; sleep 100; true'");
         let row = Example { text: "a".repeat(1 << 20), ..Example::default() };
-        let score = |count| program.score(&vec![Answer { row: &row, completion: "b" }; count]);
-        assert_eq!(score(2), Some(vec![1.0, 2.0]));
-        assert_eq!(score(1), None);
+        let answers = |count| vec![Answer { row: &row, completion: "b" }; count];
+        assert_eq!(program.score(&answers(2)), Some(vec![1.0, 2.0]));
+        let program = RewardProgram { batch_time: Duration::from_millis(100), ..program };
+        assert_eq!(program.score(&answers(1)), None);
         assert!(program.state.lock().unwrap().running.is_none());
     }
 

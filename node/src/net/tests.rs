@@ -18,7 +18,7 @@ mod refusals;
 mod relaying;
 mod requests;
 
-const LIMIT: Duration = Duration::from_secs(20);
+const LIMIT: Duration = Duration::from_secs(60);
 
 fn tcp() -> NetworkConfig {
     NetworkConfig::loopback()

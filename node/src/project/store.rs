@@ -380,6 +380,7 @@ mod tests {
     const LARGE: usize = PACKED_LEN_MAX as usize + 5;
 
     #[test]
+    #[ignore = "longer: takes a few seconds"]
     fn a_download_goes_on_after_a_break_and_a_later_project_keeps_the_data() {
         let folder = &tempfile::tempdir().unwrap();
         let files = [("train.py", 100), ("empty", 0), ("old.py", 3), ("data/rows.bin", LARGE)];

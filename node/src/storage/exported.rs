@@ -277,6 +277,7 @@ mod tests {
 
     /// The file gives the same classes as the objective that trained the model.
     #[test]
+    #[ignore = "sweeps: takes long"]
     fn an_exported_model_has_the_accuracy_of_the_trained_one() {
         let dataset = Arc::new(digits::dataset(1));
         for (model, step) in [("softmax", 0.05), ("linear", 0.002), ("mlp:16", 0.05), ("cnn", 0.05)]

@@ -1,6 +1,7 @@
 use std::path::Path;
 
 use proptest::prelude::*;
+use proptest::test_runner::RngSeed;
 
 use super::*;
 use crate::file::Found;
@@ -106,6 +107,12 @@ fn labels_that_differ_in_each_row_are_not_sent() {
 }
 
 proptest! {
+    #![proptest_config(ProptestConfig {
+        rng_seed: RngSeed::Fixed(1),
+        failure_persistence: None,
+        ..ProptestConfig::default()
+    })]
+
     #[test]
     fn a_changed_summary_is_refused_or_gives_a_valid_schema(place: prop::sample::Index, text in "[-0-9e.\",:{}]{0,4}", cut in 0usize..4) {
         let (outline, own) = source().outline(&look(&creator())).unwrap();

@@ -1,4 +1,5 @@
 use proptest::prelude::*;
+use proptest::test_runner::RngSeed;
 
 use super::*;
 use crate::cells::Missing;
@@ -174,6 +175,12 @@ fn rows_for_a_model_have_its_columns_in_any_order() {
 }
 
 proptest! {
+    #![proptest_config(ProptestConfig {
+        rng_seed: RngSeed::Fixed(1),
+        failure_persistence: None,
+        ..ProptestConfig::default()
+    })]
+
     /// Numbers, words, dates and labels are the same, whatever program has written them.
     #[test]
     fn a_table_reads_the_same_in_any_dialect(

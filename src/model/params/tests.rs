@@ -1,4 +1,5 @@
 use proptest::prelude::*;
+use proptest::test_runner::RngSeed;
 
 use super::update::{THREAD_WORK_MIN, add_shifted, shift};
 use super::*;
@@ -282,7 +283,11 @@ fn shift_rounds_ties_to_even_at_any_distance() {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig::with_cases(16))]
+    #![proptest_config(ProptestConfig {
+        rng_seed: RngSeed::Fixed(1),
+        failure_persistence: None,
+        ..ProptestConfig::with_cases(16)
+    })]
     /// Late records replace coefficients in any order. A replay applies only the last ones.
     #[test]
     fn only_the_last_coefficients_count(seed: u64, slots in 1usize..4097) {

@@ -45,12 +45,14 @@ fn is_spoiled_only_without(seeds: Range<u64>, both: [Variation; 2]) {
 
 /// Without references, the harm needs a round in which only the liar has sent. Not every seed has one, so five are played.
 #[test]
+#[ignore = "sweeps: takes long"]
 fn a_liar_spoils_the_model_while_the_others_pause_unless_rounds_need_references() {
     let given = with_defect(4, Defect::Noise, Presence::Together);
     is_spoiled_only_without(3..8, on_and_off(given, |off| off.no_references = true));
 }
 
 #[test]
+#[ignore = "sweeps: takes long"]
 fn a_liar_spoils_the_model_after_the_others_have_finished_unless_that_ends_the_run() {
     is_spoiled_only_without(
         67..68,
@@ -59,6 +61,7 @@ fn a_liar_spoils_the_model_after_the_others_have_finished_unless_that_ends_the_r
 }
 
 #[test]
+#[ignore = "longer: takes a few seconds"]
 fn a_friends_accident_costs_only_without_its_bound() {
     let pair = |defect| with_defect(2, defect, Presence::Even);
     let any_length = |off: &mut Variation| (off.fit.long_norm, off.fit.accident_norm) = (1e9, 1e9);
@@ -74,6 +77,7 @@ fn a_friends_accident_costs_only_without_its_bound() {
 }
 
 #[test]
+#[ignore = "longer: takes a few seconds"]
 fn a_friend_at_a_tenth_of_the_speed_costs_less_with_shorter_records() {
     let [with, without]: [f64; 2] =
         on_and_off(with_slow_friends(2, 10, Presence::Even), |off| off.fit.behind_power = 0.0)
@@ -82,6 +86,7 @@ fn a_friend_at_a_tenth_of_the_speed_costs_less_with_shorter_records() {
 }
 
 #[test]
+#[ignore = "longer: takes a few seconds"]
 fn with_overlap_members_learn_as_much_in_less_time() {
     let [with, without] =
         on_and_off(with_defect(4, Defect::Silent, Presence::Even), |off| off.no_overlap = true)
@@ -124,6 +129,7 @@ fn friend(step_s: f64, evaluations: &[(u64, f64)]) -> Friend {
 
 /// Each evening passes. With the rules and the nodes of release 0.4.0, it has this kind of fault.
 #[test]
+#[ignore = "longer: takes a few seconds"]
 fn honest_friends_lose_nothing_where_they_did_with_0_4() {
     let (fast, slow) = (friend(0.3, &[]), friend(2.0, &[]));
     let late = Friend { joins_at: 6.0, ..friend(0.3, &[]) };
@@ -158,6 +164,7 @@ fn honest_friends_lose_nothing_where_they_did_with_0_4() {
 }
 
 #[test]
+#[ignore = "longer: takes a few seconds"]
 fn a_creator_that_stops_while_its_friend_evaluates_hands_over_without_spinning() {
     let stopped = Friend { accident: Some((20.0, Accident::CtrlC)), ..friend(0.3, &[]) };
     let Checked { members, faults } =
@@ -166,6 +173,7 @@ fn a_creator_that_stops_while_its_friend_evaluates_hands_over_without_spinning()
 }
 
 #[test]
+#[ignore = "longer: takes a few seconds"]
 fn a_creator_that_wakes_just_before_its_friend_ends_spoils_nothing() {
     for (seed, away_s) in [(1, 26.0), (2, 27.0), (3, 28.0), (4, 22.0)] {
         let sleeper = Friend {
@@ -180,7 +188,7 @@ fn a_creator_that_wakes_just_before_its_friend_ends_spoils_nothing() {
 
 /// The only voter withdraws just before the run's last round. A round that cannot count would wait for ten minutes.
 #[test]
-#[ignore = "a long evening of 16 members"]
+#[ignore = "sweeps: a long evening of 16 members"]
 fn sweep_of_a_last_round_does_not_wait_for_a_member_that_has_withdrawn() {
     let seconds = ended(1033, &Variation::default()).seconds;
     assert!(seconds < 200.0, "{seconds}");
@@ -188,6 +196,7 @@ fn sweep_of_a_last_round_does_not_wait_for_a_member_that_has_withdrawn() {
 
 /// Each of these drawn evenings has had a fault of this kind, for the reason beside it.
 #[test]
+#[ignore = "longer: takes a few seconds"]
 fn members_that_come_late_return_or_lead_are_no_worse_off() {
     for (seed, kind, case) in [
         (1043, "blame", "the first record of a late script is far behind the run"),

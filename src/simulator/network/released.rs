@@ -172,6 +172,7 @@ fn sparse_on_fast_links() {
 }
 
 #[test]
+#[ignore = "longer: takes a few seconds"]
 fn sparse_on_thin_links_with_two_liars_and_a_newcomer() {
     let case = Case {
         founders: 7,
@@ -196,6 +197,7 @@ fn sparse_with_a_time_limit_on_links_that_are_too_slow() {
 }
 
 #[test]
+#[ignore = "longer: takes a few seconds"]
 fn sparse_with_more_members_than_senders() {
     let lies = &[FaultKind::LargestOpposing, FaultKind::Alie, FaultKind::Mimic, FaultKind::Apart];
     assert_eq!(
@@ -252,6 +254,7 @@ fn spsa_with_a_liar_and_a_newcomer() {
 }
 
 #[test]
+#[ignore = "longer: takes a few seconds"]
 fn protocol_21_with_overlap_early_votes_and_liars() {
     let settings = json!({"version": 21, "early_s": 1, "guard": true});
     let mut case = Case {
@@ -317,6 +320,7 @@ fn protocol_21_with_rollbacks() {
 }
 
 #[test]
+#[ignore = "longer: takes a few seconds"]
 fn protocol_22_with_overlap_orthogonalized_steps_and_liars() {
     let settings = json!({"version": 22, "early_s": 1, "guard": true});
     let mut case = Case {

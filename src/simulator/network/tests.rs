@@ -144,12 +144,14 @@ fn two_work_on(version: u16, voters: usize, first_paused: usize) -> (f64, u64) {
 }
 
 #[test]
+#[ignore = "longer: takes a few seconds"]
 fn two_of_seven_have_no_weight_beside_the_only_voter() {
     assert_eq!(two_work_on(21, 1, 1), (0.0, 100));
     assert!(two_work_on(20, 1, 1).0 > 0.0);
 }
 
 #[test]
+#[ignore = "longer: takes a few seconds"]
 fn the_rounds_of_two_of_seven_voters_neither_count_nor_use_up_the_run() {
     let (weight, heights) = two_work_on(21, 7, 0);
     assert!(weight == 0.0 && heights > 100, "{weight} {heights}");
@@ -183,6 +185,7 @@ fn a_rising_loss_is_rolled_back_to_the_same_model_everywhere() {
 }
 
 #[test]
+#[ignore = "longer: takes a few seconds"]
 fn a_run_keeps_its_time_limit_when_its_machines_become_slower() {
     let manifest = Manifest { time_limit_ms: 60_000, ..manifest(4, 1 << 20) };
     let mut network = network(4, manifest, LinkModel::default(), 1);
@@ -219,6 +222,7 @@ fn the_same_seed_gives_the_same_trace() {
 }
 
 #[test]
+#[ignore = "longer: takes a few seconds"]
 fn shared_results_and_passed_frames_change_nothing() {
     let trace = |shares: bool, passes: bool, selection, audit_permille| {
         let link = LinkModel { loss: 0.1, ..LinkModel::default() };
@@ -246,6 +250,7 @@ fn shared_results_and_passed_frames_change_nothing() {
 /// Checks trailing models through late records, partitions and a crash. A trailing model holds exactly what was
 /// certified before some round two heights ago.
 #[test]
+#[ignore = "sweeps: takes long"]
 fn trailing_models_are_those_of_a_round_two_heights_ago() {
     let mut checked = 0;
     for seed in crate::seeds(8) {
@@ -279,6 +284,7 @@ fn trailing_models_are_those_of_a_round_two_heights_ago() {
 }
 
 #[test]
+#[ignore = "longer: takes a few seconds"]
 fn lost_doubled_and_reordered_frames_do_not_divide_the_nodes() {
     for seed in crate::seeds(60) {
         let link = LinkModel { loss: 0.3, duplication: 0.2, reorder: 0.2, ..LinkModel::default() };
@@ -321,6 +327,7 @@ fn a_late_starter_catches_up() {
 }
 
 #[test]
+#[ignore = "longer: takes a few seconds"]
 fn crashed_nodes_resume_and_never_contradict_themselves() {
     for seed in crate::seeds(60) {
         assert_crashes_do_no_harm(seed, |k| (((seed + k * 7) % 5) as usize, 0));
@@ -331,6 +338,7 @@ fn crashed_nodes_resume_and_never_contradict_themselves() {
 /// neighbors first. One node of five forgets, which is the tolerated number. A node that has forgotten an ack
 /// abstains in that height.
 #[test]
+#[ignore = "longer: takes a few seconds"]
 fn nodes_whose_logs_lost_their_ends_never_contradict_themselves() {
     for seed in crate::seeds(60) {
         assert_crashes_do_no_harm(seed, |k| {
@@ -465,6 +473,7 @@ fn founders_that_find_each_other_start_and_a_joiner_becomes_a_member() {
 
 /// Some visitors return with their logs after they were retired. The late ones begin with a snapshot.
 #[test]
+#[ignore = "sweeps: takes long"]
 fn visitors_take_the_places_of_those_that_left() {
     const NODES: usize = 64;
     let mut manifest = manifest(4, 2400);
@@ -512,6 +521,7 @@ fn a_follower_measures_nothing_and_keeps_its_vote() {
 
 /// The follower decides alone. The other member is a founder that was away, or a newcomer.
 #[test]
+#[ignore = "longer: takes a few seconds"]
 fn a_follower_saves_the_rounds_for_a_member_that_measures_and_goes_on_with_it_at_once() {
     for seed in crate::seeds(24) {
         let (founders, staleness) = (1 + seed as u16 % 2, [1, 2, 16][seed as usize % 3]);

@@ -166,6 +166,7 @@ mod tests {
     use super::super::tests::holds;
 
     #[test]
+    #[ignore = "longer: takes a few seconds"]
     fn a_run_goes_on_after_an_evening_when_enough_founders_return() {
         holds(Trouble::Evenings);
     }
@@ -181,6 +182,7 @@ mod tests {
     }
 
     #[test]
+    #[ignore = "longer: takes a few seconds"]
     fn copies_of_a_machine_that_take_turns_contradict_nobody() {
         holds(Trouble::Copies);
     }

@@ -226,6 +226,7 @@ mod tests {
     }
 
     #[test]
+    #[ignore = "sweeps: takes long"]
     fn sparse_agrees_with_dense_within_a_percent() {
         use Family::*;
         for family in [Ring, Grid, Torus, Exponential, Barbell, Hypercube] {

@@ -1,6 +1,7 @@
 //! Every format reads back what it wrote, as far as it can store it.
 
 use proptest::prelude::*;
+use proptest::test_runner::RngSeed;
 use rumormill_topology::format::{Format, ParseError, detect, parse, write};
 use rumormill_topology::{Attributes, Topology, TopologyBuilder};
 
@@ -108,7 +109,11 @@ fn topology() -> impl Strategy<Value = Topology> {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig { failure_persistence: None, ..ProptestConfig::with_cases(500) })]
+    #![proptest_config(ProptestConfig {
+        rng_seed: RngSeed::Fixed(1),
+        failure_persistence: None,
+        ..ProptestConfig::with_cases(500)
+    })]
 
     #[test]
     fn names_and_attributes_survive_a_round_trip(topology in topology()) {

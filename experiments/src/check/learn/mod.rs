@@ -245,7 +245,7 @@ mod tests {
     }
 
     #[test]
-    #[ignore = "a long sweep"]
+    #[ignore = "sweeps: a long sweep"]
     fn sweep_of_ten_tables_learns_as_much_as_one_place() {
         // 34 has probes beside local steps, 267 a large penalty, 277 two distant members, and 324 outliers.
         for seed in [2, 4, 9, 10, 15, 19, 34, 267, 277, 324] {
@@ -264,6 +264,7 @@ mod tests {
     }
 
     #[test]
+    #[ignore = "sweeps: takes long"]
     fn spsa_learns_more_from_a_smaller_first_layer() {
         // This is the model that the trials choose. A named one has He's weights.
         let named = score(76, &["--model=regression:64:0.025", "--rounds=900"], |_| {});
@@ -272,6 +273,7 @@ mod tests {
     }
 
     #[test]
+    #[ignore = "longer: takes a few seconds"]
     fn a_node_that_probes_alone_makes_all_its_probes() {
         let case = Case::draw(207, &["--rounds=200".into()]).unwrap();
         let run = case.prepare().unwrap();
@@ -279,6 +281,7 @@ mod tests {
     }
 
     #[test]
+    #[ignore = "sweeps: takes long"]
     fn spsa_needs_clipped_outliers_even_if_the_trials_do_not() {
         let plain = score(127, &["--model=regression:64:3.5e-5", "--rounds=2000"], |_| {});
         let clipped = score(127, &[], |_| {});
@@ -286,12 +289,14 @@ mod tests {
     }
 
     #[test]
+    #[ignore = "longer: takes a few seconds"]
     fn a_fast_liar_does_not_outrun_slow_members() {
         // Two of the three honest members are so slow that whole heights lack their records.
         assert!(below("", 196) < USUAL_POINTS);
     }
 
     #[test]
+    #[ignore = "sweeps: takes long"]
     fn honest_members_that_the_sparse_method_leaves_out_are_counted() {
         let excluded = |margin: Option<f64>| {
             let case = Case::draw(4, &["--method=sparse".into(), "--rounds=200".into()]).unwrap();
@@ -304,6 +309,7 @@ mod tests {
     }
 
     #[test]
+    #[ignore = "sweeps: takes long"]
     fn audits_of_one_height_or_of_undone_ones_exclude_nobody() {
         let excluded = |seed, version| {
             let case = Case::draw(seed, &[]).unwrap();
@@ -321,6 +327,7 @@ mod tests {
     }
 
     #[test]
+    #[ignore = "sweeps: takes long"]
     fn early_stopping_would_cut_spsa_short() {
         let (whole, stopped) =
             (score(315, &[], |_| {}), score(315, &[], |run| run.validation_rows = 428));
@@ -328,6 +335,7 @@ mod tests {
     }
 
     #[test]
+    #[ignore = "longer: takes a few seconds"]
     fn without_the_guard_steps_that_are_too_long_ruin_a_run() {
         let [with, without] =
             ["", "--no-guard"].map(|flag| below(&format!("{flag} -- --step 50 --rounds 800"), 9));
@@ -335,6 +343,7 @@ mod tests {
     }
 
     #[test]
+    #[ignore = "sweeps: takes long"]
     fn sites_that_differ_learn_as_much_as_their_pooled_rows_unless_adamw_evens_out_their_steps() {
         // In 20, one of three sites has a single class.
         let [with, without] = ["", "-- --method sparse --step 0.0125"]
@@ -343,6 +352,7 @@ mod tests {
     }
 
     #[test]
+    #[ignore = "sweeps: takes long"]
     fn four_unlike_sites_need_the_outer_step_and_the_wider_clip() {
         let with = below("--sites", 21);
         for off in ["outer_gain_max=1.0", "median_clip=1.0"] {
@@ -352,6 +362,7 @@ mod tests {
     }
 
     #[test]
+    #[ignore = "sweeps: takes long"]
     fn sites_do_not_return_to_the_same_model_again_and_again() {
         // Six of these seven sites have one class each. With a rollback every third round, no learning rate would be left.
         let below = below("--sites", 142);
@@ -359,6 +370,7 @@ mod tests {
     }
 
     #[test]
+    #[ignore = "longer: takes a few seconds"]
     fn the_flags_of_scripts_switch_a_bound_off() {
         let flags = "--scripts --members 2 --presence even --defect flip";
         let [with, without] =

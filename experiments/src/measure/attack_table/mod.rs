@@ -270,7 +270,7 @@ mod tests {
     }
 
     #[test]
-    #[ignore = "a long sweep"]
+    #[ignore = "sweeps: a long sweep"]
     fn sweep_of_attacks_on_spsa_is_stopped_by_monna_and_not_by_the_mean() {
         let args = "--gradient probe --nodes 7 --fractions 29 --model softmax --rounds 120 --rules mean,nna";
         let table: AttackTable = arguments(args);
@@ -282,6 +282,7 @@ mod tests {
     }
 
     #[test]
+    #[ignore = "sweeps: takes long"]
     fn audits_exclude_liars_and_nobody_else() {
         let args =
             "--attacks alie --fractions 27 --audits 60 --model softmax --rounds 120 --step 0.2";

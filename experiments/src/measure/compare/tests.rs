@@ -9,6 +9,7 @@ fn args(out: Option<PathBuf>, resume: bool) -> CompareArgs {
 }
 
 #[test]
+#[ignore = "longer: takes a few seconds"]
 fn a_second_start_skips_what_the_table_has() {
     let folder = tempfile::tempdir().unwrap();
     let out = folder.path().join("out");
@@ -49,6 +50,7 @@ fn the_table_has_the_best_step_and_says_who_is_first() {
 }
 
 #[test]
+#[ignore = "longer: takes a few seconds"]
 fn in_equal_steps_all_methods_with_adamw_beat_one_machine() {
     let folder = tempfile::tempdir().unwrap();
     let (out, fixed) = (

@@ -126,15 +126,9 @@ use launch;
 pub(super) mod tests {
     use super::*;
 
-    /// The first GPU, if there is one.
-    pub(crate) fn gpu() -> Option<candle_core::Device> {
-        match crate::device::open(rumormill_model::objective::device::Device::Cuda(0)) {
-            Ok(device) => Some(device),
-            Err(error) => {
-                println!("not tested: the GPU: {error}");
-                None
-            }
-        }
+    /// The first GPU.
+    pub(crate) fn gpu() -> candle_core::Device {
+        crate::device::open(rumormill_model::objective::device::Device::Cuda(0)).expect("a GPU")
     }
 
     #[test]

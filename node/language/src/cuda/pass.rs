@@ -435,8 +435,9 @@ mod tests {
     }
 
     #[test]
+    #[ignore = "gpu: needs a GPU"]
     fn a_gpu_computes_what_main_memory_does() {
-        let Some(gpu) = gpu() else { return };
+        let gpu = gpu();
         for (rows, width) in [(1, 5), (11, 70), (300, 384), (9, 2048)] {
             let x = |device: &Device| random(1, rows, width, device);
             let other = |device: &Device| random(2, rows, width, device);
@@ -473,8 +474,9 @@ mod tests {
     }
 
     #[test]
+    #[ignore = "gpu: needs a GPU"]
     fn a_gpu_attends_and_turns_as_main_memory_does() {
-        let Some(gpu) = gpu() else { return };
+        let gpu = gpu();
         let sequences: Vec<Vec<u32>> =
             [1, 70, 31, 32, 33, 200].iter().map(|&len| vec![0; len]).collect();
         let sequences: Vec<&[u32]> = sequences.iter().map(Vec::as_slice).collect();

@@ -288,8 +288,9 @@ mod tests {
     }
 
     #[test]
+    #[ignore = "gpu: needs a GPU"]
     fn a_device_has_the_weights_and_follows_the_updates_bit_for_bit() {
-        let Some(device) = gpu() else { return };
+        let device = gpu();
         let mut state = some_state();
         let mut copy =
             StateCopy::new(device.as_cuda_device().unwrap(), &state, &places_of(&state)).unwrap();

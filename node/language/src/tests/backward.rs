@@ -90,6 +90,7 @@ fn difference(
 }
 
 #[test]
+#[ignore = "sweeps: takes long"]
 fn gradients_are_the_differences_of_the_loss() {
     let texts = dataset(&format!("{ROWS}a very good{} film\tpos\n", " not bad".repeat(8)));
     let mut wrong = Vec::new();
@@ -169,6 +170,7 @@ fn gradients_are_the_differences_of_the_loss() {
 }
 
 #[test]
+#[ignore = "sweeps: takes long"]
 fn gradients_do_not_depend_on_threads_or_on_what_is_kept() {
     for (model_type, settings) in [
         ("bert", format!("classify;{WORDS}")),

@@ -77,6 +77,7 @@ fn compare(ways: [Way<'_>; 2]) {
 }
 
 #[test]
+#[ignore = "longer: takes a few seconds"]
 fn all_weights_of_an_end_at_once_give_the_losses_of_half_by_half() {
     let by_half =
         |files: &Files, spec: &str, data: &Dataset| measured(files, spec, data, Device::Cpu);
@@ -90,8 +91,8 @@ fn all_weights_of_an_end_at_once_give_the_losses_of_half_by_half() {
 
 #[cfg(feature = "cuda")]
 #[test]
+#[ignore = "gpu: needs a GPU"]
 fn a_device_measures_what_main_memory_does() {
-    let Some(_) = cuda::tests::gpu() else { return };
     let on = |device| {
         move |files: &Files, spec: &str, data: &Dataset| measured(files, spec, data, device)
     };
@@ -100,8 +101,8 @@ fn a_device_measures_what_main_memory_does() {
 
 #[cfg(feature = "cuda")]
 #[test]
+#[ignore = "gpu: needs a GPU"]
 fn a_device_follows_updates_that_it_is_told_of_and_others() {
-    let Some(_) = cuda::tests::gpu() else { return };
     for (model_type, prefix, spec) in [
         ("bert", "bert.", format!("classify;{WORDS}")),
         ("mistral", "model.", format!("classify;lora=2;{WORDS}")),

@@ -183,6 +183,7 @@ fn a_chat_template_is_kept() {
 }
 
 #[test]
+#[ignore = "longer: takes a few seconds"]
 fn a_damaged_file_is_refused_or_read_but_never_a_panic() {
     let gguf = Gguf::read(&mut io::Cursor::new(LLAMA)).unwrap();
     let header = gguf.tensors.values().map(|stored| stored.range.start).min().unwrap() as usize;

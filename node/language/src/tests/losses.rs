@@ -60,6 +60,7 @@ fn a_probe_is_the_losses_at_the_ends_and_the_same_every_time() {
 
 /// Halves of layers share the memory for their weights. Rows of tables are written for each batch.
 #[test]
+#[ignore = "longer: takes a few seconds"]
 fn what_earlier_probes_left_is_never_read() {
     for model_type in ["bert", "roberta", "distilbert", "modernbert", "llama", "qwen2", "opt"] {
         let files = usual_files(model_type);
@@ -130,6 +131,7 @@ fn rows_of_a_table_are_those_of_the_whole() {
 }
 
 #[test]
+#[ignore = "sweeps: takes long"]
 fn losses_do_not_depend_on_how_many_threads_share_the_texts() {
     for (model_type, spec) in [("bert", "classify"), ("llama", "classify"), ("qwen2", "causal")] {
         let files = usual_files(model_type);
@@ -168,7 +170,7 @@ fn a_loss_that_is_none_is_none_wherever_it_is_computed() {
     ];
     let targets = [1, 1, 0, 2, 2];
     #[cfg(feature = "cuda")]
-    let devices = [Some(Device::Cpu), cuda::tests::gpu()];
+    let devices = [Some(Device::Cpu), Device::new_cuda(0).ok()];
     #[cfg(not(feature = "cuda"))]
     let devices = [Some(Device::Cpu)];
     for device in devices.into_iter().flatten() {

@@ -4,7 +4,7 @@ use super::*;
 
 /// The published small model of llama2.c. The expected losses are those of its README.
 #[test]
-#[ignore = "needs the reference data"]
+#[ignore = "data: needs the reference data"]
 fn stories_has_its_golden_losses() {
     let root = PathBuf::from(std::env::var_os("RUMORMILL_SHARED").expect("the reference data"));
     let [model_bytes, tokens] = ["stories260K.bin", "tok512.bin"]
@@ -38,7 +38,7 @@ fn stories_has_its_golden_losses() {
 /// The published sentence encoder. `RUMORMILL_MINILM` must name its folder. The expected numbers are PyTorch's
 /// (`tests/fixtures/minilm.py`).
 #[test]
-#[ignore = "needs the weights of MiniLM"]
+#[ignore = "tools: needs the weights of MiniLM"]
 fn minilm_agrees_with_pytorch() {
     let path = PathBuf::from(std::env::var_os("RUMORMILL_MINILM").expect("the folder of MiniLM"));
     let golden: Value =

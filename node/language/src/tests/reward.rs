@@ -81,6 +81,7 @@ fn equal_rewards_teach_nothing() {
 
 /// Rounds as in a run of one node.
 #[test]
+#[ignore = "longer: takes a few seconds"]
 fn what_is_rewarded_becomes_more_likely() {
     let (model, mut state) = rewarded("regex:good.*good");
     let mut scratch = Scratch::default();

@@ -174,6 +174,7 @@ fn line_to(port: u16) -> (Multiaddr, std::sync::Arc<std::sync::atomic::AtomicBoo
 }
 
 #[tokio::test]
+#[ignore = "processes: depends on the clock"]
 async fn a_line_that_breaks_silently_is_noticed() {
     let watchful = || NetworkConfig { silence_max: Duration::from_secs(2), ..tcp() };
     let (mut a, _) = Node::start(watchful()).await;

@@ -109,6 +109,7 @@ async fn garbage_on_the_port_disturbs_nobody() {
 }
 
 #[tokio::test]
+#[ignore = "processes: depends on the clock"]
 async fn a_banned_peer_is_refused_until_the_ban_ends() {
     let (mut a, mut b) = pair(tcp).await;
     let (a_id, b_id) = (a.id(), b.id());

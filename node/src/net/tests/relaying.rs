@@ -37,6 +37,7 @@ async fn a_relay_introduces_two_nodes() {
 }
 
 #[tokio::test]
+#[ignore = "processes: depends on the clock"]
 async fn a_node_that_may_not_relay_any_more_drops_those_that_it_relays_for() {
     let announce = vec!["/ip4/127.0.0.1/tcp/1".parse().unwrap()];
     let (mut relay, address) = Node::start(NetworkConfig { nat: true, announce, ..tcp() }).await;
@@ -52,6 +53,7 @@ async fn a_node_that_may_not_relay_any_more_drops_those_that_it_relays_for() {
 
 /// A relay tests whether others reach the node. For that it opens a second connection.
 #[tokio::test]
+#[ignore = "longer: takes a few seconds"]
 async fn a_second_connection_with_a_relay_ends_no_reservation() {
     let (mut relay, at_relay) = relay_server().await;
     let config = NetworkConfig { nat: true, relays: vec![at_relay.clone()], ..tcp() };

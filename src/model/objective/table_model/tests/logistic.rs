@@ -90,7 +90,7 @@ fn without_a_bias_the_weights_are_all() {
 
 /// The optimum and the smoothness are reference values from outside this crate.
 #[test]
-#[ignore = "needs the reference data"]
+#[ignore = "data: needs the reference data"]
 fn accelerated_descent_reaches_the_optimum_of_a9a() {
     let root =
         std::env::var("RUMORMILL_SHARED").expect("RUMORMILL_SHARED names the reference data");

@@ -1,0 +1,9 @@
+//! What runs of `rumormill local` learn. Time is simulated and keys are fixed, so each bound has one
+//! outcome. Tests with real nodes make the same claims through [`usually`](crate::support::usually).
+
+mod own_rows;
+mod simulated;
+mod sparse;
+mod subspace;
+
+pub(crate) use simulated::simulate;
