@@ -150,7 +150,7 @@ fn labels_that_are_numbers_or_texts_get_a_question() {
 /// Each member misses rounds, and takes another number of steps.
 #[test]
 #[ignore = "processes: takes long"]
-fn two_members_with_unsteady_speeds_learn() {
+fn two_members_with_unsteady_speeds_learn_over_sockets() {
     let line =
         "local --json --no-page --nodes 2 --gradient backprop --gradient-rate 20 --rounds 2000";
     let result = Home::new().run(line, 0).json();

@@ -89,6 +89,7 @@ fn the_readmes_first_commands_install_run_and_test() {
 #[test]
 fn each_ignored_test_is_run_by_a_part_of_ci() {
     let scripts = read(".ci/run") + &read(".ci/release");
+    let mut names = BTreeSet::new();
     for file in files(&root(), ".rs") {
         let source = read(&file);
         for (line, next) in source.lines().zip(source.lines().skip(1)) {
@@ -97,6 +98,7 @@ fn each_ignored_test_is_run_by_a_part_of_ci() {
             let is_run =
                 part.is_some_and(|(part, _)| scripts.contains(&format!("ignored_tests {part}")));
             assert!(is_run && next.contains("fn "), "{}: {line}", file.display());
+            assert!(names.insert(next.trim().to_owned()), "two ignored tests are named {next}");
         }
     }
 }

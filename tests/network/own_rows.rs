@@ -88,7 +88,7 @@ pub(crate) fn unlike_sites() -> Home {
 
 #[test]
 #[ignore = "processes: takes long"]
-fn a_site_with_one_class_or_without_a_column_does_not_drag_the_model() {
+fn unlike_sites_train_together_over_sockets() {
     let home = unlike_sites();
     for [first, second] in [["mine", "class"], ["class", "mine"], ["mine", "column"]] {
         let line = format!(
