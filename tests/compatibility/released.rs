@@ -163,16 +163,28 @@ fn an_old_log_has_the_same_history_and_the_same_model() {
     }
 }
 
-/// Finishes a fixture's run. Returns the last line of a node.
-fn finish(path: &str, script: &str) -> Value {
-    let has_end = !["0.4.0/script", "0.5.0/script"].contains(&path);
-    let (home, mut running, mut peers) = (released(path), Vec::new(), String::new());
-    for name in nodes(&home) {
-        let line = format!("node {FLAGS} --run {name}/run.toml --data-dir {name}{peers}{script}");
+/// Starts all nodes of a fixture's run, with these last words.
+fn start_all(home: &Home, words: &str) -> Vec<Running> {
+    let mut running = Vec::new();
+    let mut peers = String::new();
+    for name in nodes(home) {
+        let line = format!("node {FLAGS} --run {name}/run.toml --data-dir {name}{peers}{words}");
         let node = Running::start(&mut home.command(&line));
         peers += &format!(" --peer {}", address(&node));
         running.push(node);
     }
+    running
+}
+
+/// Finishes a fixture's run. Returns the last line of a node.
+fn finish(path: &str, script: &str) -> Value {
+    let has_end = !["0.4.0/script", "0.5.0/script"].contains(&path);
+    let home = released(path);
+    last_line(start_all(&home, script), has_end)
+}
+
+/// Waits until these nodes have ended with one model.
+fn last_line(running: Vec<Running>, has_end: bool) -> Value {
     let ended = Vec::from_iter(running.into_iter().map(Running::end));
     for own in &ended {
         assert!(own.code == 0 && own.json()["certified"] == has_end, "{own:#?}");
@@ -182,7 +194,7 @@ fn finish(path: &str, script: &str) -> Value {
 }
 
 #[test]
-#[ignore = "processes: takes long"]
+#[ignore = "longer: takes a minute"]
 fn an_unfinished_old_run_goes_on_to_its_end() {
     // A run with validation rows may end early.
     for (path, rounds) in [
@@ -197,7 +209,16 @@ fn an_unfinished_old_run_goes_on_to_its_end() {
         ("4d73954/rows", 60..=60),
         ("0.5.0/sparse", 10..=120),
     ] {
-        let line = finish(path, "");
+        let home = released(path);
+        // Nodes that stay cannot leave a slow one behind.
+        let running = start_all(&home, " --stay --log debug");
+        for node in &running {
+            node.wait_for("the run is finished");
+        }
+        for node in &running {
+            node.signal("INT");
+        }
+        let line = last_line(running, true);
         assert!(rounds.contains(&line["round"].as_u64().unwrap()), "{path}: {line}");
         usually(number(&line["accuracy"]) > 0.75);
     }

@@ -2,6 +2,7 @@ import os
 import signal
 
 import played
+import played_block
 import pytest
 import rates
 from friends import Person
@@ -36,6 +37,13 @@ def person():
 def local(request):
     """Runs scripts as members. Played nodes gate a commit, and real ones must usually agree with them."""
     return played.with_played_nodes if request.param == "played" else played.with_real_nodes
+
+
+@pytest.fixture(params=["played", pytest.param("real", marks=pytest.mark.rate)])
+def node(request, monkeypatch):
+    """Chooses the node of each `together` block in the same way."""
+    if request.param == "played":
+        monkeypatch.setattr("rumormill._together.Node", played_block.played_node)
 
 
 @pytest.fixture

@@ -21,6 +21,8 @@ from rumormill._command import binary
 
 ALL_AGREE = "all 2 scripts have ended with the run's last model"
 
+PLAYER = Path(binary()).parent / "examples/played-nodes"
+
 FORKS = multiprocessing.get_context("forkserver")
 FORKS.set_forkserver_preload(["played_script"])
 
@@ -76,13 +78,12 @@ def with_real_nodes(script, flags="", nodes=2, is_ruined=False, **variables):
 
 def with_played_nodes(script, flags="", nodes=2, is_ruined=False, **variables):
     """It takes the arguments of `with_real_nodes`."""
-    program = Path(binary()).parent / "examples/played-nodes"
     with mock.patch.dict(os.environ, PYTHONPATH=os.pathsep.join(sys.path)):
         multiprocessing.forkserver.ensure_running()
     with ExitStack() as stack:
         folder = Path(stack.enter_context(tempfile.TemporaryDirectory()))
         with open(folder / "0.err", "a") as log:
-            command = [program, folder, str(nodes), *flags.split()]
+            command = [PLAYER, folder, str(nodes), *flags.split()]
             player = stack.enter_context(subprocess.Popen(command, stdout=subprocess.PIPE, stderr=log, text=True))
         stack.callback(player.kill)
         player.stdout.readline()

@@ -67,7 +67,7 @@ def test_friends_end_with_the_same_weights_although_one_is_compiled_and_pauses()
     usually(accuracy(models[1]) > 0.85)
 
 
-def test_several_optimizers_make_one_step_and_later_steps_change_nothing():
+def test_several_optimizers_make_one_step_and_later_steps_change_nothing(node):
     model = make_model()
     matrices = [value for value in model.parameters() if value.dim() == 2]
     others = [value for value in model.parameters() if value.dim() < 2]
@@ -80,7 +80,7 @@ def test_several_optimizers_make_one_step_and_later_steps_change_nothing():
     assert_is_exported(last)
 
 
-def test_a_step_that_the_scaler_skips_counts_and_the_last_steps_are_sent():
+def test_a_step_that_the_scaler_skips_counts_and_the_last_steps_are_sent(node):
     model, scaler = make_model(), torch.amp.GradScaler("cpu")
     optimizer = torch.optim.AdamW(model.parameters(), 0.01)
     with rumormill.together(model, local_steps=500, group=1, **ALONE) as run:
@@ -94,7 +94,7 @@ def test_a_step_that_the_scaler_skips_counts_and_the_last_steps_are_sent():
             scaler.update()
         assert run.step == 101
     assert_is_exported(model)
-    usually(accuracy(model) > 0.8)
+    assert accuracy(model) > 0.8
 
 
 @pytest.mark.parametrize("dtype", [torch.float32, torch.bfloat16, torch.float64])
@@ -143,7 +143,7 @@ def test_an_average_within_the_model_and_the_constants_of_a_quantized_layer_are_
     assert {"average.0.weight", "base.absmax"} < set(weights.names)
 
 
-def test_a_look_shows_the_agreed_model_and_costs_no_step():
+def test_a_look_shows_the_agreed_model_and_costs_no_step(node):
     model = make_model()
     optimizer = torch.optim.SGD(model.parameters(), 0.05)
     with rumormill.together(model, local_steps=50, **ALONE) as run:
@@ -159,7 +159,7 @@ def test_a_look_shows_the_agreed_model_and_costs_no_step():
 
 
 @pytest.mark.filterwarnings("error:Dynamo does not know")
-def test_a_compiled_step_counts():
+def test_a_compiled_step_counts(node):
     model = make_model()
     optimizer = torch.optim.SGD(model.parameters(), 0.05)
     optimizer.step = torch.compile(optimizer.step, backend="eager")
@@ -213,7 +213,7 @@ def test_the_trainer_of_transformers_tunes_adapters():
 
 
 @pytest.mark.parametrize("place", ["merge", "cut"])
-def test_an_interrupted_exchange_spoils_nothing(place, monkeypatch):
+def test_an_interrupted_exchange_spoils_nothing(node, place, monkeypatch):
     model, calls = make_model(), iter(range(1000))
     optimizer, method = torch.optim.AdamW(model.parameters(), 0.01), getattr(Fragments, place)
 
@@ -227,10 +227,10 @@ def test_an_interrupted_exchange_spoils_nothing(place, monkeypatch):
         for _ in range(200):
             take_step(model, optimizer)
     assert_is_exported(model)
-    usually(accuracy(model) > 0.8)
+    assert accuracy(model) > 0.8
 
 
-def test_a_frozen_tensor_that_changes_is_named(capsys):
+def test_a_frozen_tensor_that_changes_is_named(node, capsys):
     model = make_model()
     model[3].requires_grad_(False)
     optimizer = torch.optim.SGD(model.parameters())

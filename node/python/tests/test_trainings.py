@@ -35,7 +35,7 @@ def test_an_average_that_is_swapped_in_is_saved_and_training_goes_on_from_the_li
 
 
 @pytest.mark.parametrize("is_shown", [False, True])
-def test_weights_that_a_script_prunes_stay_zero(is_shown):
+def test_weights_that_a_script_prunes_stay_zero(node, is_shown):
     model = habits.make_model()
     optimizer = torch.optim.SGD(model.parameters(), 0.1)
     with rumormill.together(model, local_steps=50, **ALONE):
@@ -72,7 +72,7 @@ assert model.weight.min() > 0.5
     assert local([written(source), "{member}"]).all_agree
 
 
-def test_a_script_with_lbfgs_is_told_that_it_may_do_better_alone(capsys):
+def test_a_script_with_lbfgs_is_told_that_it_may_do_better_alone(node, capsys):
     model = habits.make_model()
     optimizer = torch.optim.LBFGS(model.parameters())
     with rumormill.together(model, **ALONE):
@@ -81,7 +81,7 @@ def test_a_script_with_lbfgs_is_told_that_it_may_do_better_alone(capsys):
     assert capsys.readouterr().err.count("may do better alone") == 1
 
 
-def test_weights_that_a_script_loads_last_outlast_the_block():
+def test_weights_that_a_script_loads_last_outlast_the_block(node):
     model, best = habits.make_model(), habits.make_model().state_dict()
     optimizer = torch.optim.SGD(model.parameters(), 0.1)
     with rumormill.together(model, **ALONE) as run:
