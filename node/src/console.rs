@@ -34,6 +34,31 @@ pub(crate) fn refuse_if(is_wrong: bool, message: impl Into<String>) -> Result<()
 #[error("{0}")]
 pub(crate) struct Unreachable(pub(crate) String);
 
+/// Lines as one line. After a colon follows what it announces.
+pub(crate) fn one_line(text: &str) -> String {
+    let mut joined = String::new();
+    for line in text.lines().map(str::trim).filter(|line| !line.is_empty()) {
+        joined += match joined.chars().last() {
+            None => "",
+            Some(':') => " ",
+            Some(_) => "; ",
+        };
+        joined += line;
+    }
+    joined
+}
+
+/// An error and its causes, in one line. Some errors name their cause themselves. Then it is not repeated.
+pub(crate) fn message(error: &anyhow::Error) -> String {
+    let mut text = error.to_string();
+    for cause in error.chain().skip(1).map(ToString::to_string) {
+        if !text.contains(&cause) {
+            text += &format!(": {cause}");
+        }
+    }
+    printable(&one_line(&text))
+}
+
 /// The code with which the program ends after this error.
 pub(crate) fn exit_code(error: &anyhow::Error) -> u8 {
     match error {

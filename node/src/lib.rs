@@ -12,6 +12,7 @@ pub mod black_box;
 pub mod cli;
 pub mod config;
 pub mod daemon;
+pub mod driver;
 pub mod net;
 pub mod program;
 pub mod project;

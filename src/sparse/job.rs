@@ -90,6 +90,8 @@ pub enum Delay {
     Standstill,
     /// It is too late even for a script that has ended its loop, and waits for the last model.
     TooLong,
+    /// The command has given up waiting for it: the run stands still, and the script waits for nothing.
+    Endless,
 }
 
 impl Job {

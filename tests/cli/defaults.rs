@@ -160,9 +160,10 @@ fn two_members_with_unsteady_speeds_learn_over_sockets() {
 #[test]
 fn share_names_each_flag_that_contradicts_its_run_file() {
     let home = Home::new();
-    home.run("init --members 2 --data clean.csv --rounds 80", 0);
+    home.run("init --members 2 --data clean.csv --rounds 80 --seed 7", 0);
     for (flag, says) in [
         ("--rounds 400", "--rounds is 400, but run.toml has 80"),
+        ("--seed 1", "--seed is 1, but run.toml has 7"),
         ("--members 3", "--members is 3, but run.toml has 2"),
         ("--shards iid", "--shards is iid, but run.toml has public"),
         ("--task regression", "--task is regression, but run.toml has "),

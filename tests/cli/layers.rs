@@ -88,7 +88,8 @@ fn the_pure_crates_need_only_those_below_them() {
         ("src/consensus", &["rumormill-base"]),
         ("src/data", &["rumormill-base"]),
         ("src/model", &["rumormill-base", "rumormill-data"]),
-        ("src/simulator", &["rumormill"]),
+        ("src/simulator", &["rumormill", "rumormill-supervisor"]),
+        ("src/supervisor", &["rumormill-base"]),
         ("topology", &[]),
     ] {
         let manifest = read(format!("{folder}/Cargo.toml"));

@@ -195,7 +195,7 @@ fn a_founder_keeps_its_timeout_if_the_creator_is_gone() {
     friend.wait_for("has a summary of your rows");
     creator.signal("KILL");
     let ended = friend.end();
-    assert!(ended.code == 4 && ended.stderr.contains("creator is gone"), "{ended:#?}");
+    assert!(ended.code == 4 && ended.stderr.contains("or it is gone"), "{ended:#?}");
 }
 
 #[cfg(target_os = "linux")]
@@ -297,7 +297,7 @@ fn a_founder_gives_up_if_the_others_do_not_come_in_time() {
     let join =
         format!("join {} --data theirs.jsonl --data-dir b", ticket_in(&creator.first_line()));
     let said = home.run(&format!("{join} --timeout 1"), 4).stderr;
-    assert!(said.contains("not made in time"), "{said}");
+    assert!(said.contains("time is up while waiting for the first members"), "{said}");
 }
 
 #[test]

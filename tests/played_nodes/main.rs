@@ -25,7 +25,8 @@ use rumormill::model::params::State;
 use rumormill::protocol::Event;
 use rumormill::run::script_loss::is_ruined;
 use rumormill::sparse::own_loop::write_agreed;
-use rumormill_node::cli::{LocalPlan, last_line};
+use rumormill_node::cli::LocalPlan;
+use rumormill_node::driver::last_line;
 use rumormill_node::script::{Connection, Session};
 use rumormill_simulator::link::LinkModel;
 use rumormill_simulator::network::Simulation;
@@ -79,7 +80,7 @@ fn main() -> Result<()> {
         }
     }
     let farewells = Vec::from_iter(sessions.iter().map(|session| session.farewell()));
-    eprintln!("{}", last_line(&farewells).unwrap_or_default());
+    eprintln!("{}", last_line(&farewells, None).unwrap_or_default());
     println!("{}", serde_json::to_string(&report)?);
     Ok(())
 }

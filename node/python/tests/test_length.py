@@ -24,19 +24,19 @@ LOOPS = {
 }
 
 
-def run(loop):
-    """The phase and the steps that are left, after each step."""
+def run(loop, look=lambda length: (length.phase, length.left), optimizer_steps=0):
+    """What `look` sees after each step."""
     seen = []
 
     def step():
         length.count(1, False)
-        seen.append((length.phase, length.left))
+        seen.append(look(length))
 
     source = "def main(n=0, epochs=4):\n" + "".join(f" {line}\n" for line in loop.splitlines())
     linecache.cache[loop] = len(source), None, source.splitlines(True), loop
     names = {"step": step, "rows": [0] * 30, "tqdm": list, "count": itertools.count, "torch": __import__("torch")}
     exec(compile(source, loop, "exec"), names)
-    length = Length(is_within_loop=False)
+    length = Length(is_within_loop=False, optimizer_steps=optimizer_steps)
     names["main"]()
     return seen
 
@@ -45,6 +45,22 @@ def run(loop):
 def test_the_length_is_known_soon_and_the_last_step_is_found(loop):
     seen = run(loop)
     assert seen[LOOPS[loop] - 1 :] == [(0, left) for left in range(120 - LOOPS[loop], -1, -1)]
+
+
+@pytest.mark.parametrize(
+    ("loop", "optimizer_steps", "skipped"),
+    [
+        ("for _ in range(500, 600): step()", 0, 500),
+        ("for epoch in tqdm(range(epochs - 1, epochs)):\n for x in rows: step()", 0, 90),
+        ("n = 500\nwhile n < 600:\n step()\n n += 1", 500, 500),
+        ("tokens = 32000\nwhile tokens < 32640:\n step()\n tokens += 64", 500, 0),
+        ("for _ in range(1, 601): step()", 0, 0),
+        ("for seed in range(42, 45):\n for x in rows: step()", 0, 0),
+        ("for index in range(500, 600):\n if index % 2: step()", 0, 0),
+    ],
+)
+def test_a_loop_that_resumes_is_the_end_of_a_longer_one(loop, optimizer_steps, skipped):
+    assert run(loop, lambda length: length.position, optimizer_steps)[:2] == [skipped + 1, skipped + 2]
 
 
 def test_a_second_loop_is_a_phase_of_its_own():

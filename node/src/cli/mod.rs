@@ -8,7 +8,6 @@ mod topology;
 mod train;
 
 pub use train::local::plan::LocalPlan;
-pub use train::scripts::last_line;
 
 use std::path::Path;
 use std::process::ExitCode;
@@ -18,6 +17,7 @@ use clap::error::ErrorKind;
 use clap::{Arg, CommandFactory, FromArgMatches, Parser, Subcommand};
 
 use crate::cli::common::log::LogFormat;
+use crate::console::{message, one_line};
 
 /// Train one model on many machines, without trusting each other's numbers
 #[derive(Parser)]
@@ -99,6 +99,17 @@ enum Command {
 }
 
 impl Command {
+    fn listens_for_signals(&self) -> bool {
+        matches!(
+            self,
+            Command::Local(_)
+                | Command::Node(_)
+                | Command::Join(_)
+                | Command::Share(_)
+                | Command::Chat { .. }
+        )
+    }
+
     /// Whether the command shows a run in the terminal.
     fn has_view(&self) -> bool {
         match self {
@@ -158,7 +169,7 @@ fn run() -> ExitCode {
         say!("error: --log: {problem}");
         return ExitCode::from(2);
     }
-    if !matches!(cli.command, Command::Chat { .. }) {
+    if !cli.command.listens_for_signals() {
         common::signal::obey_as_first_process();
     }
     let result = match &cli.command {
@@ -259,29 +270,4 @@ fn mistake(rendered: &str) -> String {
     let message = rendered.split("\nUsage:").next().unwrap_or(rendered);
     let message = message.split("\nFor more information").next().unwrap_or(message);
     one_line(message) + " (see --help)"
-}
-
-/// Lines as one line. After a colon follows what it announces.
-fn one_line(text: &str) -> String {
-    let mut joined = String::new();
-    for line in text.lines().map(str::trim).filter(|line| !line.is_empty()) {
-        joined += match joined.chars().last() {
-            None => "",
-            Some(':') => " ",
-            Some(_) => "; ",
-        };
-        joined += line;
-    }
-    joined
-}
-
-/// An error and its causes, in one line. Some errors name their cause themselves. Then it is not repeated.
-fn message(error: &anyhow::Error) -> String {
-    let mut text = error.to_string();
-    for cause in error.chain().skip(1).map(ToString::to_string) {
-        if !text.contains(&cause) {
-            text += &format!(": {cause}");
-        }
-    }
-    rumormill::data::printable(&one_line(&text))
 }

@@ -114,7 +114,7 @@ impl RunArgs {
         busy("calling your function", || objective.try_out())?;
         let is_early =
             || self.seconds.is_none_or(|limit_s| began.elapsed().as_secs_f64() < 0.15 * limit_s);
-        let manifest = Manifest { seed: self.seed, ..Manifest::template() };
+        let manifest = Manifest { seed: self.seed(), ..Manifest::template() };
         let wants_audits = self.audit_permille() > 0;
         let most =
             evaluations.map_or(REPEATED_MAX, |calls| (calls / 40).min(REPEATED_MAX.into()) as u32);

@@ -51,9 +51,9 @@ pub(super) fn model(
                 if choice == GradientChoice::Probe { Clipping::Always } else { Clipping::ByTrial };
             match schema {
                 Some(schema) => {
-                    (choose_for(dataset, schema.rows as usize, clipping, args.seed), None)
+                    (choose_for(dataset, schema.rows as usize, clipping, args.seed()), None)
                 }
-                None => choose(dataset, clipping, args.seed),
+                None => choose(dataset, clipping, args.seed()),
             }
         }
         named => (named, None),

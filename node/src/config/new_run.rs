@@ -226,7 +226,7 @@ impl RunArgs {
         let (spec, trial_score) =
             busy("choosing a model", || defaults::model(self, named, &dataset, schema, choice));
         let (objective, mut base) = busy("preparing model and data", || {
-            model(&spec, &dataset, self.seed, Math::Portable, &self.inputs)
+            model(&spec, &dataset, self.seed(), Math::Portable, &self.inputs)
         })?;
         if let Some(earlier) = &earlier {
             let parameters =
@@ -274,7 +274,7 @@ impl RunArgs {
         let audit_permille = self.audit_permille();
         Ok(Manifest {
             name: self.name.clone(),
-            seed: self.seed,
+            seed: self.seed(),
             model: spec.to_string(),
             data: if self.has_own_files() { "own rows".into() } else { dataset.name.clone() },
             data_hash: data_hash.clone(),

@@ -57,7 +57,7 @@ pub(super) fn load_new(args: &RunArgs, session: &Arc<Session>) -> Result<Loaded>
             check_tensors(&description.tensors(), &tensors, "program").context("--from")?;
             parameters
         }
-        None => objective.base(args.seed),
+        None => objective.base(args.seed()),
     };
     let base =
         State::from_base(description.tensors(), parameters).context("your program's model")?;

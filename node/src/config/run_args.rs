@@ -68,9 +68,9 @@ pub struct RunArgs {
     /// With --minimize: calls of all members together [default: 10000, unless --seconds or --rounds is given]
     #[arg(long, value_name = "CALLS", requires = "minimize", conflicts_with = "rounds")]
     pub evaluations: Option<u64>,
-    /// Seed of the base model, the shards and, for `local`, the nodes' keys
-    #[arg(long, default_value_t = 1)]
-    pub seed: u64,
+    /// Seed of the base model, the shards and, for `local`, the nodes' keys [default: 1]
+    #[arg(long)]
+    pub seed: Option<u64>,
     /// Maximum number of steps that a member takes alone in a round, before it sends where they led. auto: up to 20, and more if
     /// exchanges take long [default: auto; 1 with --reward, below 4096 parameters, for --shards dirichlet below 1, and with --step,
     /// --staleness, --rounds-per-height or --slots-per-round]. With the sparse method, a number fixes the steps, and auto follows the links
@@ -163,6 +163,11 @@ fn group(text: &str) -> Result<u8, String> {
 const AUDITS: u16 = 50;
 
 impl RunArgs {
+    /// The seed of a new run.
+    pub fn seed(&self) -> u64 {
+        self.seed.unwrap_or(1)
+    }
+
     /// These settings for a run whose members may lie: with a robust aggregation rule, and with audits if the data are public. Both
     /// take effect whenever the run has four members. What the user has chosen stays.
     pub fn defended(self) -> RunArgs {

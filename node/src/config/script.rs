@@ -90,7 +90,7 @@ impl RunArgs {
         let loaded = loaded(base, frozen_hash(description), Some(session));
         let manifest = Manifest {
             name: self.name.clone(),
-            seed: self.seed,
+            seed: self.seed(),
             model: SCRIPT.into(),
             data: loaded.dataset.name.clone(),
             data_hash: loaded.data_hash.clone(),

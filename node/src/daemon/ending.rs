@@ -78,6 +78,8 @@ impl Daemon {
         let guard =
             self.protocol.state().guard().filter(|_| self.protocol.manifest().has_scripts());
         let ruin = guard.is_some_and(script_loss::is_ruined).then_some(Failure::Diverged);
+        let lacking =
+            Vec::from_iter(self.presence.lacking(&self.protocol).map(|id| self.names.label(id)));
         let mut status_report = self.inspect().status_report();
         self.disk.close().await?;
         let (_, counters) = self.network.close(CLOSE_WAIT).await;
@@ -97,6 +99,14 @@ impl Daemon {
         let has_met_peers = counters.frames_in > 0;
         let (stage, next) = (self.protocol.state().stage(), self.sync.next);
         let have_scripts_ended = self.life.leaving.is_some() && stage.is_paused();
-        Ok(NodeEnd { ending, status_report, have_scripts_ended, has_met_peers, refusal, next })
+        Ok(NodeEnd {
+            ending,
+            status_report,
+            have_scripts_ended,
+            lacking,
+            has_met_peers,
+            refusal,
+            next,
+        })
     }
 }

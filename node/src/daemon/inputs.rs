@@ -1,6 +1,6 @@
 //! Routes what comes from the network, the disk, the trainer and the user.
 
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use libp2p::PeerId;
 use rumormill::base::id::{Height, NodeId};
@@ -276,6 +276,9 @@ impl Daemon {
 
     pub(super) fn on_script(&mut self, event: ScriptEvent) -> Result<(), DaemonError> {
         let will_return = self.compute.script.as_ref().is_some_and(|script| script.will_return());
+        if matches!(event, ScriptEvent::Exits | ScriptEvent::Left) {
+            self.stated.save(&mut self.disk);
+        }
         if matches!(event, ScriptEvent::Left) && will_return {
             // The member stays one, with its vote, as if its machine had failed.
             self.life.stop.close();
@@ -296,6 +299,8 @@ impl Daemon {
     pub(super) fn on_command(&mut self, command: Call) {
         let (request, reply) = match command {
             Call::Ask(request, reply) => (request, reply),
+            Call::Script(order) => return self.order_script(order),
+            Call::TimeUp => return self.life.timeout = Some(Duration::ZERO),
             // The client may be gone.
             Call::StatusReport(reply) => return drop(reply.send(self.inspect().status_report())),
         };

@@ -13,6 +13,7 @@ use libp2p::Multiaddr;
 use rumormill::base::keys::Keys;
 use rumormill::base::time::Time;
 use rumormill::protocol::{Config, Input, Protocol};
+use rumormill_supervisor::{DEADLINES, Standing, duration};
 use tokio::sync::{mpsc, watch};
 use tracing::{error, info, warn};
 
@@ -28,6 +29,7 @@ use crate::daemon::report::history::History;
 use crate::daemon::report::members;
 use crate::daemon::report::status::Reports;
 use crate::daemon::report::status_report::Inspector;
+use crate::daemon::script::LastStatement;
 use crate::daemon::setup::{Ending, NodeEnd, Setup};
 use crate::daemon::sync::{DiskResult, NamedModel, StateSync};
 use crate::daemon::throttle::Throttle;
@@ -45,15 +47,10 @@ mod inputs;
 mod outputs;
 pub mod peers;
 pub mod report;
+mod script;
 pub mod setup;
 pub mod sync;
 mod throttle;
-
-/// Maximum time that a node waits until others have taken over its vote, after `rumormill leave`.
-const LEAVE_WAIT: Duration = Duration::from_secs(30);
-
-/// Maximum time that a node which leaves with the only vote waits until its neighbors have its last height.
-const LAST_HEIGHT_WAIT: Duration = Duration::from_secs(5);
 
 /// Number of network events that are handled before the loop looks at its other sources again.
 const EVENTS_PER_TURN: usize = 32;
@@ -74,6 +71,7 @@ pub struct Daemon {
     start_file: Option<PathBuf>,
     commands: mpsc::Receiver<Call>,
     compute: Compute,
+    stated: LastStatement,
     sync: StateSync,
     peers: Peers,
     presence: Attendance,
@@ -91,6 +89,8 @@ struct Life {
     stay: bool,
     /// Whether the node leaves the run when its script does.
     leaves_with_script: bool,
+    /// See [`Setup::is_guest`].
+    is_guest: bool,
     stop: mpsc::Receiver<()>,
     /// When the node began to give up its vote. It stops afterwards.
     leaving: Option<Instant>,
@@ -178,8 +178,9 @@ impl Daemon {
             presence: Attendance::new(process),
             names: Names::new(directory, &keys, setup.name),
             throttle: Throttle::new(setup.limits, directory),
-            reports: Reports::new(progress, history, setup.gradient_s, directory),
+            reports: Reports::new(progress, history, setup.gradient_s, directory, setup.wait),
             compute,
+            stated: LastStatement::read(directory),
             protocol,
             config,
             keys,
@@ -193,6 +194,7 @@ impl Daemon {
                 timeout: setup.timeout,
                 stay: setup.stay,
                 leaves_with_script: setup.leaves_with_script,
+                is_guest: setup.is_guest,
                 stop,
                 leaving: None,
                 instance: setup.instance,
@@ -242,6 +244,7 @@ impl Daemon {
                 "this run has ended before, so nothing is trained; its creator can go on from its model with `share --train-on`, or name a new file for a new run, as in `share --run new.toml`"
             );
         }
+        self.begin_script()?;
         self.throttle()?;
         self.revoke().unwrap_or_else(|error| warn!("{error:#}"));
         self.feed(Input::Wake)?;
@@ -258,13 +261,17 @@ impl Daemon {
                     false => Ending::TimedOut,
                 };
             }
-            if self.compute.trainer.has_failed() || self.refusal().is_some() {
+            if self.compute.trainer.has_failed()
+                || self.refusal().is_some()
+                || self.is_script_passed()
+            {
                 break Ending::Stopped;
             }
             if self.sync.next.is_some() || self.peers.is_superseded {
                 break Ending::Followed;
             }
-            if self.life.leaving.is_some_and(|since| since.elapsed() > LEAVE_WAIT) {
+            if self.life.leaving.is_some_and(|since| since.elapsed() > duration(DEADLINES.handover))
+            {
                 warn!(
                     "too few voters are there to take over this node's vote. It still has it: start \
                      the node and leave again when the others are there"
@@ -273,7 +280,8 @@ impl Daemon {
             }
             if let Some(since) = self.life.leaving
                 && self.protocol.may_go()
-                && (!self.protocol.owes_a_height() || since.elapsed() > LAST_HEIGHT_WAIT)
+                && (!self.protocol.owes_a_height()
+                    || since.elapsed() > duration(DEADLINES.last_height))
             {
                 break Ending::Stopped;
             }
@@ -312,7 +320,12 @@ impl Daemon {
     /// Lets each part do what is due.
     fn do_chores(&mut self) -> Result<(), DaemonError> {
         self.protocol.set_time_of_day(unix_s(), self.now());
-        self.reports.report_progress(&self.protocol, &self.network, &mut self.disk);
+        self.stated.follow(&self.protocol, &mut self.disk);
+        self.presence.note_end(&self.protocol, self.peers.links.keys());
+        if self.reports.is_due() {
+            self.reports.standing = Some(self.standing());
+            self.reports.publish(&self.protocol, &self.network, &mut self.disk);
+        }
         self.reports.tell_members(&self.protocol, &self.names);
         let has_finished = self.compute.report_if_finished(&self.protocol, || {
             members::exported(&members::contributions(&self.protocol, &self.names))
@@ -344,6 +357,30 @@ impl Daemon {
         self.presence.note_absences(&self.protocol, &self.names);
         self.names.spread(&self.protocol, &self.peers.links, &mut self.network, &mut self.disk);
         self.throttle()
+    }
+
+    /// How this node stands, for its supervisor. The script's phase is added there.
+    fn standing(&self) -> Standing {
+        let has_neighbor = !self.peers.links.is_empty();
+        let is_started = self.protocol.is_started();
+        let fetch = self.sync.fetch.as_ref();
+        // Other guests cannot start a run that its creator has left.
+        let has_creator = match self.peers.door.inviter {
+            Some(inviter) => self.peers.links.contains_key(&inviter),
+            None => has_neighbor,
+        };
+        Standing {
+            awaits_founders: !is_started && (has_creator || !self.life.is_guest),
+            has_voters: is_started && self.inspect().has_voters()
+                || fetch.is_some() && has_neighbor,
+            has_neighbor,
+            certified: self.protocol.certified(),
+            fetched: fetch.map_or(0, |fetch| fetch.arrived()),
+            is_leaving: self.life.leaving.is_some(),
+            is_staying: self.life.stay
+                && (self.protocol.is_finished() || self.protocol.state().stage().is_paused()),
+            ..Standing::default()
+        }
     }
 
     /// Keeps the table of members for `peers` and `export`, which may be asked when the node has ended.

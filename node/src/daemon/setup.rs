@@ -11,6 +11,7 @@ use rumormill::protocol::Config;
 use rumormill::protocol::message::Refusal;
 use rumormill::run::failure::Baseline;
 use rumormill::run::manifest::Manifest;
+use tokio::sync::watch;
 
 use crate::config::cost::Limits;
 use crate::config::fault::Lab;
@@ -20,6 +21,7 @@ use crate::daemon::compute::OnModel;
 use crate::daemon::peers::Peering;
 use crate::daemon::report::history::HistoryFiles;
 use crate::daemon::report::status_report::StatusReport;
+use crate::daemon::report::waiting::ShownWait;
 use crate::daemon::sync::{Checkpoints, Next};
 use crate::net::NetworkConfig;
 use crate::project::Project;
@@ -44,6 +46,10 @@ pub struct Setup {
     pub task: TrainingTask,
     /// Whether the node leaves the run when its script does. Otherwise it goes on voting and relaying.
     pub leaves_with_script: bool,
+    /// Whether the node has come to a creator that was there. Then it does not wait for founders while that is away.
+    pub is_guest: bool,
+    /// What its command waits for, for `status` and the page.
+    pub wait: Option<watch::Receiver<Option<ShownWait>>>,
     /// The dataset, for the names of its classes and the unit of its targets.
     pub dataset: Arc<Dataset>,
     /// What gets the model as soon as the run is finished, or when the node ends before.
@@ -113,6 +119,8 @@ impl Setup {
             neighbors,
             task: prepared.task,
             leaves_with_script: false,
+            is_guest: false,
+            wait: None,
             dataset: prepared.dataset,
             on_model: None,
             shards: prepared.shards,
@@ -162,6 +170,8 @@ pub struct NodeEnd {
     pub status_report: StatusReport,
     /// Whether the scripts have ended their loops, and this node's has exited. That ends a run without a number of steps.
     pub have_scripts_ended: bool,
+    /// The members that were away at the end of a run of scripts.
+    pub lacking: Vec<String>,
     /// Whether any frame has come from a peer.
     pub has_met_peers: bool,
     /// Why the node may not take part, if that has stopped it.

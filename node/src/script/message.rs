@@ -17,6 +17,9 @@ pub(super) const LINE_LEN_MAX: u64 = 16 << 20;
 /// The keys of orders that let a script end with its own weights.
 const OWN_END_KEYS: [&str; 4] = ["stands_still", "waits", "is_own", "is_stale"];
 
+/// The keys of orders for a script that has a supervisor, and can start alone.
+const SUPERVISED_KEYS: [&str; 3] = ["backlog", "limit", "keeps"];
+
 /// What a node tells a script before the run. Later, it gives [orders](rumormill::learner::script::Order).
 #[derive(Clone, Copy, Debug, Serialize)]
 #[serde(tag = "do", rename_all = "lowercase")]
@@ -53,8 +56,26 @@ pub enum Said {
     Progress(Stated),
     /// It exits after `release`, and waits for `finish`.
     Exits,
+    /// It is blocked until an order comes, or no longer is.
+    Waits {
+        /// What it waits for.
+        #[serde(rename = "for")]
+        need: Option<Need>,
+    },
     /// Its last line in this training.
     Farewell(Farewell),
+}
+
+/// What a blocked script waits for.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum Need {
+    /// Its next round, or the last model of its loop.
+    Round,
+    /// The end of a run whose steps it has all taken.
+    End,
+    /// That the run has its last steps, so that it can exit.
+    Exit,
 }
 
 /// How a training of a script has ended.
@@ -89,7 +110,7 @@ pub enum Held {
 }
 
 /// A script's model.
-#[derive(Clone, Debug, PartialEq, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Deserialize)]
 pub struct Description {
     protocol: u32,
     tensors: Vec<(String, Vec<usize>)>,
@@ -101,6 +122,12 @@ pub struct Description {
     /// Whether it knows the [`OWN_END_KEYS`].
     #[serde(default)]
     may_end_alone: bool,
+    /// Whether it knows the order `start` and the [`SUPERVISED_KEYS`], and says when it waits.
+    #[serde(default)]
+    pub(super) may_start_alone: bool,
+    /// The step of its loop at which it goes on from a checkpoint of its own.
+    #[serde(default)]
+    pub resumed_at: u64,
     /// Whether it knows the key `orthogonalize`.
     #[serde(default)]
     pub may_orthogonalize: bool,
@@ -153,6 +180,7 @@ impl Description {
     pub(super) fn knows(&self, key: &str) -> bool {
         match key {
             "orthogonalize" => self.may_orthogonalize,
+            _ if SUPERVISED_KEYS.contains(&key) => self.may_start_alone,
             _ => self.may_end_alone || !OWN_END_KEYS.contains(&key),
         }
     }
@@ -256,10 +284,14 @@ mod tests {
         let known = |keys: &str| {
             let line = MODEL.replace(":2,", &format!(":3,{keys}"));
             let Ok(Said::Model(own)) = Said::parse(&line) else { panic!("{line}") };
-            ["steps", "is_own", "orthogonalize"].map(|key| own.knows(key))
+            ["steps", "is_own", "orthogonalize", "backlog"].map(|key| own.knows(key))
         };
-        assert_eq!(known(""), [true, false, false]);
-        assert_eq!(known(r#""may_end_alone":true,"may_orthogonalize":true,"#), [true; 3]);
+        assert_eq!(known(""), [true, false, false, false]);
+        assert_eq!(
+            known(r#""may_end_alone":true,"may_orthogonalize":true,"#),
+            [true, true, true, false]
+        );
+        assert_eq!(known(r#""may_start_alone":true,"#), [true, false, false, true]);
     }
 
     #[test]

@@ -29,6 +29,17 @@ pub(crate) struct Workplace {
     pub(crate) tail: tail::Tail,
 }
 
+/// The variable with the number of a script's first training, from 1. A script that resumes may skip earlier ones.
+pub(crate) const TRAINING: &str = "RUMORMILL_TRAINING";
+
+/// Why a script cannot join a run that has had this number of earlier trainings.
+pub(crate) fn run_is_ahead(earlier_trainings: u32) -> anyhow::Error {
+    let number = u64::from(earlier_trainings) + 1;
+    anyhow::anyhow!(
+        "the run is at training {number} already; if your script skips the earlier ones, start it with {TRAINING}={number}"
+    )
+}
+
 /// The variable with the file to which a script reports its trial by `doctor`.
 pub(crate) const TRIAL: &str = "RUMORMILL_TRIAL";
 

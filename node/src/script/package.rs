@@ -15,6 +15,7 @@ const STARTUP: [(&str, &str); 2] =
 
 const FILES: &[(&str, &str)] = &files![
     "__init__.py",
+    "_backup.py",
     "_command.py",
     "_copies.py",
     "_device.py",

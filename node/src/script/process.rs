@@ -28,9 +28,6 @@ const PLACEHOLDER: &str = "{member}";
 /// Time between two looks at a process.
 const PAUSE: Duration = Duration::from_millis(10);
 
-/// Time after which the user is told that the script has not taken a step.
-const FIRST_STEP_WAIT: Duration = Duration::from_secs(60);
-
 /// Time after which the user is told that no Python has loaded the hooks. These create a file beside the socket.
 const HOOK_WAIT: Duration = Duration::from_secs(8);
 
@@ -228,8 +225,7 @@ impl Process {
 
     /// Waits for the script's first step. `None` if it ends without one.
     pub(crate) fn connection(&self) -> Result<Option<Stream>> {
-        let mut hint_at = Some(Instant::now() + FIRST_STEP_WAIT).filter(|_| self.log.is_none());
-        let mut hook_at = hint_at.map(|_| Instant::now() + HOOK_WAIT);
+        let mut hook_at = self.log.is_none().then(|| Instant::now() + HOOK_WAIT);
         let mut listener = self.listener.lock().take().context("a script connects once")?;
         while self.code().is_none() {
             if let Some(socket) = listener.try_accept().context("cannot wait for the script")? {
@@ -240,21 +236,19 @@ impl Process {
                 return Ok(self.code().is_none().then_some(socket));
             }
             std::thread::sleep(PAUSE);
-            if hook_at.take_if(|due| *due < Instant::now()).is_some()
-                && !self.path.with_extension("hooked").exists()
-            {
+            if hook_at.take_if(|due| *due < Instant::now()).is_some() && !self.is_hooked() {
                 say!(
                     "warning: no Python of your command has loaded rumormill's hooks yet. If one runs, it trains alone: add to \
                      PYTHONPATH instead of replacing it, and start Python without -E, -I and -S"
                 );
             }
-            if hint_at.take_if(|due| *due < Instant::now()).is_some() {
-                say!(
-                    "your script has not called `step` of a PyTorch optimizer yet; the node waits for that"
-                );
-            }
         }
         Ok(None)
+    }
+
+    /// Whether a Python of its command has loaded the hooks.
+    pub(crate) fn is_hooked(&self) -> bool {
+        self.path.with_extension("hooked").exists()
     }
 
     /// Its exit code, if it has ended.
@@ -289,14 +283,16 @@ impl Process {
         self.was_ended.load(Ordering::Relaxed)
     }
 
-    fn kill(&self) {
+    /// Ends it by force.
+    pub(crate) fn kill(&self) {
         if self.code().is_none() {
             self.was_ended.store(true, Ordering::Relaxed);
             self.family.kill();
         }
     }
 
-    fn hang_up(&self) {
+    /// Closes its socket. It can still read the orders that it has got.
+    pub(crate) fn hang_up(&self) {
         let _ = self.socket.get().map(|socket| socket.shutdown(Shutdown::Both));
     }
 
@@ -315,22 +311,5 @@ impl Process {
                 .map(|line| format!("\n  {line}"))
                 .collect(),
         )
-    }
-}
-
-/// Ends scripts that wait for their nodes in vain: with a signal, then with an error in their step, and at last by force.
-pub(crate) fn terminate(processes: &[&Process]) {
-    type Means = fn(&Process);
-    let stages: [(Means, u64); 3] = [
-        (|process| process.forward(Signal::Terminate), 2),
-        (Process::hang_up, 10),
-        (Process::kill, 2),
-    ];
-    for (means, seconds) in stages {
-        processes.iter().copied().for_each(means);
-        let due = Instant::now() + Duration::from_secs(seconds);
-        for process in processes {
-            process.wait_for(due.saturating_duration_since(Instant::now()));
-        }
     }
 }

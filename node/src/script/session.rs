@@ -11,9 +11,10 @@ use std::sync::{Arc, OnceLock};
 use anyhow::{Context, Result, anyhow, bail, ensure};
 use parking_lot::Mutex;
 use rumormill::learner::script::Order;
+use rumormill_supervisor::ScriptPhase;
 use tokio::sync::mpsc;
 
-use super::message::{Description, Farewell, LINE_LEN_MAX, Opening, Said};
+use super::message::{Description, Farewell, LINE_LEN_MAX, Need, Opening, Said};
 use crate::system::shared::Shared;
 
 /// Bytes that a node needs per parameter: the agreed model, the residual and each half of the file take four, and records the others.
@@ -62,6 +63,10 @@ pub struct Session {
     is_member: OnceLock<bool>,
     /// Set when its last line has come, or none will.
     farewell: Arc<OnceLock<Option<Farewell>>>,
+    /// What it has said to be blocked for.
+    need: Arc<Mutex<Option<Need>>>,
+    /// The path with which the files of its backups begin, if it is to write some.
+    backups: OnceLock<PathBuf>,
     /// Whether it is started again after a crash.
     pub(crate) is_restarted: bool,
 }
@@ -130,18 +135,12 @@ impl Session {
         let training = trainings.saturating_add(description.skipped.unwrap_or(0));
         let session = Session {
             training,
-            description,
             fixed: fixed.filter(|path| path.exists()).map(Path::to_owned),
-            file,
             orders: Arc::new(Mutex::new(Some(to))),
-            rest: Arc::default(),
-            is_member: OnceLock::new(),
             said: Mutex::new(Some(said)),
-            failure: Arc::default(),
-            has_last_model: Arc::default(),
-            farewell: Arc::default(),
-            is_restarted: false,
+            ..Session::unconnected(description, file)
         };
+        let need = Arc::clone(&session.need);
         let (failure, has_last_model) =
             (Arc::clone(&session.failure), Arc::clone(&session.has_last_model));
         let farewell = Arc::clone(&session.farewell);
@@ -155,6 +154,7 @@ impl Session {
                         let _ = farewell.set(Some(own));
                         break;
                     }
+                    Ok(Said::Waits { need: own }) => *need.lock() = own,
                     // After the node's end, nobody listens.
                     Ok(said) => _ = heard.blocking_send(said),
                     Err(wrong) => {
@@ -168,6 +168,62 @@ impl Session {
             farewell.get_or_init(|| None);
         });
         Ok(Some(session))
+    }
+
+    fn unconnected(description: Description, file: Shared) -> Session {
+        Session {
+            training: 0,
+            description,
+            fixed: None,
+            file,
+            orders: Arc::default(),
+            rest: Arc::default(),
+            is_member: OnceLock::new(),
+            said: Mutex::default(),
+            failure: Arc::default(),
+            has_last_model: Arc::default(),
+            farewell: Arc::default(),
+            need: Arc::default(),
+            backups: OnceLock::new(),
+            is_restarted: false,
+        }
+    }
+
+    /// Stands for the script of a node that only serves its run.
+    pub(crate) fn absent() -> Result<Session> {
+        let file = Shared::file(4, 0, 0).context("cannot make a temporary file; set TMPDIR")?;
+        file.remove_name();
+        Ok(Session::unconnected(Description::default(), file))
+    }
+
+    /// Whether there is no script. A real one has at least one parameter.
+    pub(crate) fn is_absent(&self) -> bool {
+        self.description.dim() == 0
+    }
+
+    /// Lets the script keep weights whose steps the run lacks, in files that begin with this path.
+    pub(crate) fn keep_backups(&self, prefix: PathBuf) {
+        if self.description.may_start_alone {
+            self.backups.get_or_init(|| prefix);
+        }
+    }
+
+    /// The path with which the script's backups begin, if it writes some.
+    pub(crate) fn backups(&self) -> Option<&Path> {
+        self.backups.get().map(PathBuf::as_path)
+    }
+
+    /// What the script does, as far as a supervisor can end its waits.
+    pub(crate) fn phase(&self) -> ScriptPhase {
+        match *self.need.lock() {
+            _ if !self.description.may_start_alone || self.has_last_model() => ScriptPhase::None,
+            _ if self.farewell.get().is_some() => ScriptPhase::None,
+            _ if self.is_member().is_none() => ScriptPhase::Starting,
+            None => ScriptPhase::Training,
+            Some(Need::Round) => ScriptPhase::AwaitsRound,
+            Some(Need::End) => ScriptPhase::AwaitsEnd,
+            Some(Need::Exit) => ScriptPhase::Exiting,
+        }
     }
 
     /// What the script says from now on. The channel is closed when the script leaves. Only the first caller gets it.
@@ -184,6 +240,9 @@ impl Session {
         let mut line = serde_json::json!(order);
         if let Some(keys) = line.as_object_mut() {
             keys.retain(|key, _| self.description.knows(key));
+            if matches!(order, Order::Start { .. }) {
+                keys.insert("backups".into(), self.backups().and_then(Path::to_str).into());
+            }
         }
         let _ = self.orders.lock().as_mut().map(|to| send(to, line));
     }
@@ -249,6 +308,11 @@ impl Session {
     /// Whether it has ended without a last line, and is started again.
     pub(crate) fn will_return(&self) -> bool {
         self.is_restarted && self.farewell.get() == Some(&None)
+    }
+
+    /// Whether it has ended without the last line that it would have said otherwise.
+    pub(crate) fn has_crashed(&self) -> bool {
+        self.description.may_start_alone && self.farewell.get() == Some(&None)
     }
 
     /// Notes why the session cannot go on.

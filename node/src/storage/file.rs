@@ -119,6 +119,13 @@ pub(crate) fn free_bytes(folder: &Path) -> Option<u64> {
     fs4::available_space(folder).ok()
 }
 
+/// A command for the user to type, such as `rumormill export --data-dir DIR`, that is about the run of this data directory.
+pub(crate) fn command_for(command: &str, directory: &Path) -> String {
+    let directory = oldest(directory).to_string_lossy().into_owned();
+    let quoted = crate::system::join(std::slice::from_ref(&directory)).unwrap_or(directory);
+    format!("rumormill {command} --data-dir {quoted}")
+}
+
 #[cfg(test)]
 mod tests {
     use anyhow::bail;

@@ -1,5 +1,6 @@
 //! What a node keeps on disk.
 
+pub(crate) mod backups;
 pub mod checkpoint;
 mod clip;
 pub mod disk;

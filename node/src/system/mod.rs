@@ -19,22 +19,12 @@ use std::io;
 
 use libp2p::futures::StreamExt;
 use libp2p::futures::stream::{BoxStream, SelectAll};
+pub(crate) use rumormill_supervisor::Signal;
 
 #[cfg(unix)]
 pub(crate) use self::unix::*;
 #[cfg(windows)]
 pub(crate) use self::windows::*;
-
-/// A request to end. Its value is the signal's number on Unix.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Signal {
-    /// The terminal was closed.
-    Hangup = 1,
-    /// Ctrl-C.
-    Interrupt = 2,
-    /// The system or another program asks.
-    Terminate = 15,
-}
 
 /// Signals that no longer end this program by themselves.
 pub(crate) struct Signals(SelectAll<BoxStream<'static, Signal>>);

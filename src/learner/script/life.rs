@@ -119,7 +119,7 @@ impl Life {
                     if round.is_pause_near { ARRIVED_ROUNDS_MAX } else { round.fragments - 1 };
                 if rounds < most { (Arrived(rounds + 1), flush(false)) } else { release(false) }
             }
-            (Arrived(_), Cue::Delayed(Delay::TooLong)) => release(false),
+            (Arrived(_), Cue::Delayed(Delay::TooLong | Delay::Endless)) => release(false),
             (Arrived(_), Cue::Paused(_)) => release(true),
 
             (Released | Exiting, Cue::Round(round)) if round.has_backlog && round.holds_own => {

@@ -8,6 +8,23 @@ use crate::sparse::progress::Progress;
 #[derive(Clone, Copy, Debug, Serialize)]
 #[serde(tag = "do", rename_all = "lowercase")]
 pub enum Order {
+    /// Where the script's weights stand in the run. This comes before all other orders.
+    Start {
+        /// The number of values in the file before the weights to begin with. `None` if the script keeps its own.
+        offset: Option<usize>,
+        /// The step of the run that these weights have reached.
+        step: u64,
+        /// How many of their steps the run lacks.
+        backlog: u64,
+        /// The step of the script's own loop that the run has got.
+        counted: u64,
+        /// Whether its first round keeps weights that are ahead of the run. Only a run with overlap can take their steps.
+        may_lead: bool,
+        /// This member's number, or the one that it is likely to get.
+        member: u16,
+        /// See [`Stream::frozen`].
+        frozen: u32,
+    },
     /// Take weights from the file, and take steps.
     Train {
         /// Their number.
@@ -28,6 +45,9 @@ pub enum Order {
         stands_still: bool,
         /// Whether a script that ends its loop waits for that round. Otherwise it goes on with its own weights.
         waits: bool,
+        /// The most steps to take after the last cut, if `steps` has no room for that number.
+        #[serde(skip_serializing_if = "Option::is_none")]
+        limit: Option<u64>,
     },
     /// The agreed model is in the file.
     Read {
@@ -49,6 +69,8 @@ pub enum Order {
         is_own: bool,
         /// See [`Stream::frozen`].
         frozen: u32,
+        /// See [`Stream::backlog`].
+        backlog: u64,
     },
     /// The run has ended for this script, and its last model is in the file.
     Finish {
@@ -62,6 +84,11 @@ pub enum Order {
         /// See [`Stream::frozen`].
         #[serde(skip_serializing_if = "is_zero")]
         frozen: u32,
+        /// See [`Stream::backlog`].
+        backlog: u64,
+        /// Whether the file has no model, and the script keeps the weights that it has.
+        #[serde(skip_serializing_if = "std::ops::Not::not")]
+        keeps: bool,
     },
 }
 
@@ -90,6 +117,8 @@ pub struct Stream {
     pub rate: f64,
     /// Whether it drops its optimizer's state, which is that of weights that have diverged.
     pub reset: bool,
+    /// The steps of its earlier cuts that the run still lacks.
+    pub backlog: u64,
     /// Whether it orthogonalizes its steps.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub orthogonalize: bool,

@@ -7,8 +7,10 @@ mod conflict;
 mod life;
 mod message;
 mod recovery;
+mod restart;
 
 pub use message::{Order, Stated, Steps, Stream};
+pub use restart::{Backup, Restart};
 
 use super::{Change, Replica};
 use crate::model::direction::Basis;
@@ -23,6 +25,7 @@ use crate::sparse::settings::ENDLESS_STEPS;
 use conflict::Conflict;
 use life::{Act, Cue, Life, Round};
 use recovery::Recovery;
+use restart::Newest;
 
 /// The connection to a script. Its file has room for the model twice.
 pub trait ScriptLink: WeightFile {
@@ -43,7 +46,16 @@ pub enum News<E> {
         /// Whether the run pauses.
         is_paused: bool,
     },
-    /// The run goes on after that.
+    /// The script begins without a round.
+    StartsAlone,
+    /// It begins with weights that are ahead of the run.
+    StartsAhead {
+        /// The number of their steps that the run lacks.
+        steps: u64,
+        /// Whether they are from a backup. Otherwise the script has loaded them itself.
+        is_backup: bool,
+    },
+    /// The run goes on after a standstill.
     GoesOn,
     /// The script has ended, and waits until the run has this number of its steps.
     SendsRest(u64),
@@ -63,6 +75,12 @@ pub enum News<E> {
 
 /// What happens to a member with a script.
 pub enum ScriptEvent {
+    /// Its node has started, and knows this of earlier starts. The script must know [`Order::Start`].
+    Restarts(Box<Restart>),
+    /// It is to begin without a round, while the run is at this step. It must know that order, too.
+    StartsAlone(u64),
+    /// It is to leave the run with the weights that it has.
+    KeepsWeights,
     /// The script has cut.
     Trained(Steps),
     /// It wants to see the agreed model.
@@ -114,8 +132,14 @@ pub struct ScriptLearner<L> {
     open: Option<OpenRound>,
     /// A job that has come before the end of the open round. That happens when the node skips ahead.
     next: Option<Job>,
-    /// The steps that the script has taken.
+    /// The steps that the script has taken, and those of its schedule that the run had before it started.
     steps: u64,
+    earlier_steps: u64,
+    /// What decides the script's first weights, until it has got them.
+    restart: Option<Restart>,
+    /// The steps of the whole run, and whether it can take those of a script that is ahead.
+    run_steps: u64,
+    has_overlap: bool,
     /// The number of its rounds that could not be sent.
     unfit: u64,
     /// What the script was last told about the delay of its next round: whether the run stands still, and whether it waits for it.
@@ -126,6 +150,8 @@ pub struct ScriptLearner<L> {
     /// The run's step at its last job, and its steps that the run had yet to get.
     step: u64,
     backlog: u64,
+    /// The steps by which its claims were ahead of the run at its last job.
+    lead: u64,
     /// Its last statement.
     progress: Option<Progress>,
     /// The number of parameters that the run does not train yet.
@@ -184,12 +210,17 @@ impl<L: ScriptLink> ScriptLearner<L> {
             open: None,
             next: None,
             steps: 0,
+            earlier_steps: 0,
+            restart: None,
+            run_steps: sparse.steps,
+            has_overlap: sparse.overlap,
             unfit: 0,
             stands_still: false,
             waits: true,
             holds_own: false,
             step: 0,
             backlog: 0,
+            lead: 0,
             progress: None,
             frozen: sparse.frozen,
             paused_at: None,
@@ -218,6 +249,7 @@ impl<L: ScriptLink> ScriptLearner<L> {
         }
         (self.paused_at, self.frozen) = (None, self.frozen.min(job.plan.fragment.frozen));
         (self.step, self.backlog) = (job.plan.first_step, job.backlog.steps);
+        self.lead = job.backlog.lead;
         let cue = Cue::Round(Round {
             fragments: job.plan.fragment.count(),
             resends: job.resends,
@@ -258,7 +290,7 @@ impl<L: ScriptLink> ScriptLearner<L> {
 
     /// Makes a record of the residual alone.
     fn flush(&mut self, job: &Job) -> Option<Trained> {
-        let is_behind = own_loop::is_behind(self.steps, job, 0);
+        let is_behind = own_loop::is_behind(self.earlier_steps + self.steps, job, 0);
         let flushed = self.own.flush(&self.agreed, job, is_behind, &mut self.link);
         flushed.map_err(|error| self.fail(error)).ok()
     }
@@ -272,7 +304,7 @@ impl<L: ScriptLink> ScriptLearner<L> {
             Ok(()) => self.offer(
                 offset,
                 is_own,
-                Order::Release { offset, step, is_common, is_own, frozen },
+                Order::Release { offset, step, is_common, is_own, frozen, backlog: self.unsent() },
             ),
             Err(error) => self.fail(error),
         }
@@ -280,15 +312,86 @@ impl<L: ScriptLink> ScriptLearner<L> {
 
     /// Lets the script go on without its next job.
     fn train_on(&mut self, delay: Delay, steps: u16) {
-        if delay == Delay::Standstill && !std::mem::replace(&mut self.stands_still, true) {
+        let stands_still = matches!(delay, Delay::Standstill | Delay::Endless);
+        if stands_still && !std::mem::replace(&mut self.stands_still, true) {
             self.link.tell(News::StandsStill { is_paused: self.paused_at.is_some() });
         }
-        self.waits &= delay != Delay::TooLong;
-        self.link.send(Order::Ahead { steps, stands_still: self.stands_still, waits: self.waits });
+        self.waits &= !matches!(delay, Delay::TooLong | Delay::Endless);
+        let limit =
+            (steps == u16::MAX).then(|| self.run_steps.saturating_sub(self.step + self.backlog));
+        self.link.send(Order::Ahead {
+            steps,
+            stands_still: self.stands_still,
+            waits: self.waits,
+            limit,
+        });
+    }
+
+    /// The steps of the script's cuts that the run lacks, beyond those that are always on their way.
+    fn unsent(&self) -> u64 {
+        if self.own.is_ahead() { self.backlog + self.lead } else { 0 }
+    }
+
+    /// Gives the script its first weights, unless it has them. The agreed model is at this step.
+    ///
+    /// A script that `is_alone` needs that model now. Otherwise its next order has it.
+    fn start(&mut self, step: u64, is_alone: bool) -> Result<(), L::Error> {
+        let Some(restart) = self.restart.take() else { return Ok(()) };
+        let (counted, member) = (restart.counted.unwrap_or(0), restart.member);
+        self.earlier_steps = restart.resumed_at.min(counted);
+        // The first round may use the first half before the script has read these weights.
+        let half = self.agreed.layout().dim();
+        let (reached, offset) = match restart.newest(step) {
+            Newest::Own(reached) => (reached, None),
+            Newest::Backup(backup) => {
+                self.link.write(half, &backup.values)?;
+                (backup.step, Some(half))
+            }
+            Newest::Agreed if is_alone => {
+                own_loop::write_agreed(&self.agreed, half, &mut self.link)?;
+                (step, Some(half))
+            }
+            Newest::Agreed => (step, None),
+        };
+        let backlog = reached - step;
+        if backlog > 0 && (is_alone || self.has_overlap) {
+            self.link.tell(News::StartsAhead { steps: backlog, is_backup: offset.is_some() });
+        }
+        let (may_lead, frozen) = (self.has_overlap, self.frozen);
+        self.link.send(Order::Start {
+            offset,
+            step: reached,
+            backlog,
+            counted,
+            may_lead,
+            member,
+            frozen,
+        });
+        if is_alone {
+            (self.step, self.backlog) = (step, backlog);
+            self.link.tell(News::StartsAlone);
+            self.stands_still = true;
+            self.train_on(Delay::Endless, u16::MAX);
+        }
+        Ok(())
+    }
+
+    /// Ends the run for the script, without a model.
+    fn let_go(&mut self) {
+        self.life = Life::Gone;
+        self.link.send(Order::Finish {
+            offset: self.agreed.layout().dim(),
+            step: self.step,
+            is_own: true,
+            frozen: self.frozen,
+            backlog: self.unsent(),
+            keeps: true,
+        });
     }
 
     /// Opens a round: writes what the script merges, and tells it.
     fn hand_out(&mut self, job: &Job) -> Result<(), L::Error> {
+        self.start(job.plan.first_step, false)?;
         if std::mem::take(&mut self.stands_still) {
             self.link.tell(News::GoesOn);
         }
@@ -305,6 +408,7 @@ impl<L: ScriptLink> ScriptLearner<L> {
             releases: self.has_progress,
             rate,
             reset,
+            backlog: self.unsent(),
             orthogonalize: self.own.member.orthogonalizes && !job.are_most_behind,
         });
         let (steps, step, member) = (job.steps, job.plan.first_step, job.member);
@@ -318,11 +422,16 @@ impl<L: ScriptLink> ScriptLearner<L> {
         let open_step = self.open.as_ref().map(|open| open.job.plan.first_step);
         match event {
             _ if self.life == Life::Gone => {}
+            ScriptEvent::Restarts(restart) => self.restart = Some(*restart),
+            ScriptEvent::StartsAlone(step) => {
+                self.start(step, true).unwrap_or_else(|error| self.fail(error))
+            }
+            ScriptEvent::KeepsWeights => self.let_go(),
             ScriptEvent::Trained(steps) => return self.end_round(steps),
             ScriptEvent::Looks => {
                 let offset = self.agreed.layout().dim();
-                let is_stale =
-                    self.own.is_ahead() && (self.step as f64) < BEHIND * self.steps as f64;
+                let is_stale = self.own.is_ahead()
+                    && (self.step as f64) < BEHIND * (self.earlier_steps + self.steps) as f64;
                 self.offer(offset, false, Order::Read { offset, is_stale });
             }
             ScriptEvent::NotDue => self.link.tell(News::NotDue),
@@ -405,7 +514,7 @@ impl<L: ScriptLink> ScriptLearner<L> {
         }
         open.is_near_end =
             progress.is_some_and(|own| own.left.is_some_and(|left| left <= own.done / NEAR_END));
-        let is_behind = own_loop::is_behind(self.steps, &open.job, steps);
+        let is_behind = own_loop::is_behind(self.earlier_steps + self.steps, &open.job, steps);
         let closed = self.own.close(&self.agreed, open, steps, is_behind, &mut self.link);
         let has_waited = std::mem::replace(&mut self.waits, true);
         self.holds_own = taken.last && !has_waited && self.own.is_ahead();
@@ -448,10 +557,18 @@ impl<L: ScriptLink> ScriptLearner<L> {
 
     /// Gives the script its last model. In an open round, the script may write to the first half of the file at any time.
     fn finish(&mut self, step: u64, was_leaving: bool) {
+        self.start(step, false).unwrap_or_else(|error| self.fail(error));
         let has_cut_all = was_leaving && self.paused_at.is_none();
         let is_own = self.holds_own || (has_cut_all && self.own.is_ahead());
         let offset = if self.open.is_some() || is_own { self.agreed.layout().dim() } else { 0 };
-        let order = Order::Finish { offset, step, is_own, frozen: self.frozen };
+        let order = Order::Finish {
+            offset,
+            step,
+            is_own,
+            frozen: self.frozen,
+            backlog: self.unsent(),
+            keeps: false,
+        };
         match self.open.is_some() && is_own {
             // The second half has its weights since its release.
             true => self.link.send(order),

@@ -167,7 +167,7 @@ impl RunState {
     }
 
     /// Whether a member has worked in the last certified height. Before the first one, all have.
-    pub(super) fn was_present(&self, origin: Origin) -> bool {
+    pub fn was_present(&self, origin: Origin) -> bool {
         self.last().is_none_or(|last| last.was_present(origin))
     }
 

@@ -4,6 +4,7 @@ use rumormill::base::time::Time;
 use rumormill::learner::script::ScriptEvent;
 use rumormill::protocol::{Input, Protocol};
 use rumormill::sparse::job::Job;
+use rumormill_supervisor::DEADLINES;
 
 use super::{Action, Happening, STEP_PASSES, Simulation, Trainer};
 
@@ -50,10 +51,10 @@ impl<T: Trainer> Simulation<T> {
         }
         if leaves {
             let gone = host.gone.take();
-            self.plan(self.now, Action::Go { node, gone, at_latest: self.now + LEAVE_WAIT });
+            self.plan(
+                self.now,
+                Action::Go { node, gone, at_latest: self.now + DEADLINES.handover },
+            );
         }
     }
 }
-
-/// The daemon waits this long for the voters to take its vote.
-const LEAVE_WAIT: Time = Time::from_millis(30_000);

@@ -5,9 +5,7 @@ use std::collections::VecDeque;
 use rumormill::base::time::Time;
 use rumormill::learner::script::{News, Order, ScriptEvent, ScriptLink, Stated, Steps, Stream};
 use rumormill::sparse::own_loop::WeightFile;
-
-/// How long a script that has ended waits until its last steps count.
-const LAST_ROUND_WAIT: Time = Time::from_millis(120_000);
+use rumormill_supervisor::DEADLINES;
 
 /// What a node and its script share.
 pub(super) struct Pipe {
@@ -183,7 +181,7 @@ impl Process {
 
     fn leave(&mut self, own: &mut impl TrainingLoop, now: Time) {
         own.save(now);
-        self.doing = Doing::Leaving(now + LAST_ROUND_WAIT);
+        self.doing = Doing::Leaving(now + DEADLINES.last_steps);
     }
 
     fn obey(&mut self, own: &mut impl TrainingLoop, pipe: &mut Pipe) {

@@ -75,7 +75,7 @@ class Node:
                     self.process.wait(timeout=None if kind is None else END_WAIT_S)
             finally:
                 self.process.kill()
-        if kind is None and self.process.returncode == -signal.SIGINT:
+        if kind is None and self.process.returncode in (-signal.SIGINT, 128 + signal.SIGINT):
             raise KeyboardInterrupt
         if kind is None and (failure := self.failure()):
             raise Error(failure)

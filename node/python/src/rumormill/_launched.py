@@ -18,9 +18,6 @@ from ._trainings import Trainings
 from ._trial import Trial
 from ._watch import warn
 
-# How long a script that has ended waits until its last steps count.
-LAST_ROUND_WAIT_S = 60
-
 trainings: Trainings | None = None
 # Whether the script names its models with `together`. Steps outside these blocks are its own.
 is_explicit = False
@@ -62,16 +59,20 @@ end_step = trial.after_step if trial else Trainings.after_step
 
 def leave(trainings: Trainings, process: int) -> None:
     """Sends the last steps, unless the script has failed. The other ranks of a group may be gone by now."""
-    if os.getpid() != process or hasattr(sys, "last_value"):
+    if os.getpid() != process:
         return
+    if hasattr(sys, "last_value"):
+        return trainings.abandon()
     if trial:
         trial.report(trainings)
-    if (training := trainings.present) and training.member:
-        with training.lock:
-            training.member.note_end()
-            if training.group.ranks is None and not training.member.is_finished:
-                with suppress(Error, TimeoutError):
-                    training.member.leave(LAST_ROUND_WAIT_S)
-    trainings.end()
-    if trainings.link:
-        trainings.link.close()
+    try:
+        if (training := trainings.present) and training.member:
+            with training.lock:
+                training.member.note_end()
+                if training.group.ranks is None and not training.member.is_finished:
+                    with suppress(Error, KeyboardInterrupt):
+                        training.member.leave()
+    finally:
+        trainings.end()
+        if trainings.link:
+            trainings.link.close()

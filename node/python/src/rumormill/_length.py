@@ -10,7 +10,7 @@ import functools
 import linecache
 import math
 import operator
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Callable, Collection, Iterator, Mapping
 from contextlib import suppress
 from types import CodeType, FrameType
 from typing import Any, NamedTuple
@@ -69,15 +69,26 @@ class Limit(NamedTuple):
 class Length:
     """The steps of the script's present loop. `left` is None if they are not known."""
 
-    def __init__(self, is_within_loop: bool) -> None:
+    def __init__(self, is_within_loop: bool, optimizer_steps: int = 0) -> None:
         """If this call is not yet within the training loop, the loops around it are no part of that."""
         self.phase, self.done, self.observed = 0, 0, 0
         self.left: int | None = None
         self.outside = set() if is_within_loop else {loop for frame in frames_of_script() for loop in loops_of(frame)}
         self.loop: Loop | None = None
+        # The steps of the first loop that an earlier start of the script has taken. `done` does not count them.
+        self.resumed_at = steps_before(frames_of_script(), optimizer_steps) if is_within_loop else 0
+        self.knows_start, self.optimizer_steps = is_within_loop, optimizer_steps
+
+    @property
+    def position(self) -> int:
+        """The steps of the present loop, with those before the script's checkpoint."""
+        return self.done + (self.resumed_at if self.phase == 0 else 0)
 
     def count(self, steps: int, is_new_optimizer: bool) -> None:
         """Notes steps. It must be called from within the last one."""
+        if not self.knows_start:
+            self.resumed_at = steps_before(frames_of_script(), self.optimizer_steps, self.outside)
+            self.knows_start = True
         has_ended, self.done = self.left == 0, self.done + steps
         self.left = self.left and max(self.left - steps, 0)
         if has_ended:
@@ -99,8 +110,8 @@ class Length:
             self.phase, self.done = self.phase + 1, 1
         if not self.loop or has_ended or name != self.loop.name:
             self.loop = Loop(name, is_at_start=not self.loop or name != self.loop.name)
-        self.observed, left = self.done, left_of_trainer(frames)
-        self.left = self.loop.left(frames, self.outside, self.done) if left is None else left
+        self.observed, trainer = self.done, steps_of_trainer(frames)
+        self.left = trainer.left if trainer else self.loop.left(frames, self.outside, self.done)
 
 
 def name_of_loop(frames: list[FrameType], outside: set[ast.For | ast.While]) -> tuple[object, ...]:
@@ -175,18 +186,56 @@ class Loop:
         return max((blocks - first_block) * self.block_steps - (done - first_done) - 1, 0)
 
 
-def left_of_trainer(frames: list[FrameType]) -> int | None:
+def steps_before(frames: list[FrameType], optimizer_steps: int, outside: Collection[ast.AST] = ()) -> int:
+    """The steps that a loop skips because its script has loaded a checkpoint. Zero if it shows none.
+
+    `range(500, 600)` and `range(first_epoch, epochs)` do. But `range(1, 11)` and `for seed in range(42, 45)` around
+    another loop only number their turns.
+    """
+    if trainer := steps_of_trainer(frames):
+        return trainer.counter
+    loops: list[tuple[ast.For | ast.While, FrameType]] = []
+    is_conditional = False
+    for frame in frames:
+        own = [(loop, frame) for loop in loops_of(frame) if loop not in outside]
+        is_conditional = place_of(frame).is_conditional or (is_conditional and not own)
+        loops += own
+    if not loops or is_conditional:
+        return 0
+    (outermost, frame), variables = loops[0], variables_of(loops[0][1])
+    if isinstance(outermost, ast.While):
+        # Its counter may count tokens or seconds instead, so the optimizer must agree.
+        counters = [limit.counter for _, limit in limits(outermost, frame.f_lineno, True, variables)]
+        return next((own for own in counters if own > 0 and abs(own - optimizer_steps) <= own // 10), 0)
+    inner = [position(loop, variables_of(frame)).turns or 0 for loop, frame in loops[1:]]
+    return skipped_turns(outermost, variables, has_inner=bool(inner)) * math.prod(inner)
+
+
+def skipped_turns(loop: ast.For, variables: Variables, has_inner: bool) -> int:
+    items = loop.iter
+    with suppress(Exception):
+        while isinstance(items, ast.Call) and called(items) in WRAPPERS:
+            items = items.args[0]
+        rows = value_of(items, variables)
+        rows = getattr(rows, "iterable", rows)
+        is_literal = isinstance(items, ast.Call) and isinstance(items.args[0], ast.Constant)
+        if isinstance(rows, range) and rows.step == 1 and not (is_literal and (has_inner or rows.start == 1)):
+            return max(rows.start, 0)
+    return 0
+
+
+def steps_of_trainer(frames: list[FrameType]) -> Limit | None:
     """The `Trainer`s of Hugging Face and Lightning count a step when it is over."""
     for frame in frames:
         module = frame.f_globals.get("__name__", "")
         with suppress(Exception):
             if module == "transformers.trainer" and frame.f_code.co_name == "_inner_training_loop":
                 state = variables_of(frame)["self"].state
-                return max(int(state.max_steps - state.global_step - 1), 0)
+                return Limit(int(state.global_step), max(int(state.max_steps - state.global_step - 1), 0))
             if module.endswith("loops.fit_loop") and "lightning" in module:
                 trainer = variables_of(frame)["self"].trainer
                 taken = trainer.global_step // len(trainer.optimizers)
-                return max(int(trainer.estimated_stepping_batches - taken - 1), 0)
+                return Limit(int(taken), max(int(trainer.estimated_stepping_batches - taken - 1), 0))
     return None
 
 

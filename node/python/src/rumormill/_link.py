@@ -100,19 +100,20 @@ class Channel:
         self.numbers = torch.empty(0, device="cpu")
         # The orders that have come while the first rank waited for the agreed model.
         self.heard: list[dict[str, Any]] = []
+        self.is_exiting = False
 
-    def open(self, weights: Weights, skipped: int) -> None:
+    def open(self, weights: Weights, skipped: int, resumed_at: int) -> None:
         """Describes the model, and writes its first weights. `skipped` counts the trainings without a run."""
         is_needed = self.link is not None or weights.is_sharded
         description = weights.describe() if is_needed else {}
-        self.set_timeout(None)
-        self.say("model", protocol=3, may_end_alone=True, may_orthogonalize=True, skipped=skipped, **description)
+        abilities = {"may_end_alone": True, "may_start_alone": True, "may_orthogonalize": True}
+        self.say("model", protocol=3, skipped=skipped, resumed_at=resumed_at, **abilities, **description)
         # Orders of the last run may still be on their way.
         while (order := self.hear(waits=True) or {})["do"] not in ("describe", "open"):
             pass
         if order["do"] == "describe":
             weights.classify(is_of_protocol_20=True)
-            return self.open(weights, skipped)
+            return self.open(weights, skipped, resumed_at)
         if self.link:
             self.numbers = torch.frombuffer(map_weights(order["file"], order.get("memory")), dtype=torch.float32)
         else:
@@ -137,11 +138,23 @@ class Channel:
         if self.link:
             self.link.say_later(what, keys)
 
-    def hear(self, waits: bool) -> dict[str, Any] | None:
-        """The next order, if one is here or the member `waits`."""
+    def hear(self, waits: bool, need: str | None = None) -> dict[str, Any] | None:
+        """The next order, if one is here or the member `waits`. The node limits a wait whose `need` it is told."""
         if self.link and not self.heard and (waits or self.link.has_order()):
-            self.heard.append(self.link.order())
+            is_told = need is not None and not self.is_exiting and not self.link.has_order()
+            if is_told:
+                self.link.say("waits", **{"for": need})
+            try:
+                self.heard.append(self.link.order())
+            finally:
+                if is_told:
+                    self.link.say("waits", **{"for": None})
         return self.group.share(self.heard.pop(0) if self.heard else None)
+
+    def begin_exit(self) -> None:
+        """From now on, the script only waits until the run has its last steps."""
+        self.is_exiting = True
+        self.say("waits", **{"for": "exit"})
 
     def ask_for_model(self, is_shared: bool) -> dict[str, Any]:
         """Returns an order with the agreed model's offset. Other ranks get that model only if it `is_shared`."""
@@ -155,10 +168,6 @@ class Channel:
             order = self.group.share(order)
             self.group.spread(self.model(order["offset"]))
         return order
-
-    def set_timeout(self, seconds: float | None) -> None:
-        if self.link:
-            self.link.connection.settimeout(seconds)
 
     def close(self) -> None:
         """The link stays open for the next training."""

@@ -4,17 +4,20 @@ An order to train *merges* the last round's result into the weights. When the ro
 it writes a fragment of its weights for the node. It then trains on until the next order comes, or up to a limit.
 After the last step of its loop, it *arrives*: it waits until the node *releases* it with the agreed model.
 If that would take long, or the run lacks many of its steps, it keeps its own weights instead.
+
+The member keeps no time limit. It says when it is blocked, and the node's supervisor ends a wait that lasts too long.
 """
 
 import sys
 import time
 from collections.abc import Callable, Iterator
-from contextlib import contextmanager, suppress
+from contextlib import contextmanager
 from functools import partial
 from typing import Any, NamedTuple
 
 import torch
 
+from ._backup import Backup
 from ._copies import replace_copies
 from ._fragments import Fragments, Part
 from ._group import Group
@@ -31,8 +34,8 @@ from ._writes import Writes
 
 # A script that comes after this number of the run's steps is told that its schedule begins anew.
 LATE_STEPS = 100
-# How long a script that has ended with its own weights waits until the run has its last steps.
-LAST_ROUND_WAIT_S = 120
+# A report has room for this number of steps.
+STEPS_MAX = 65535
 LATE_NOTE = "your script begins its own schedule, unless it resumes from a checkpoint or follows `run.step`"
 SEED_NOTE = (
     "each member draws other random numbers since its first training. If your script splits its rows anew at random, "
@@ -71,12 +74,13 @@ class Member:
         """
         self.number, self.step, self.is_finished = 0, 0, False
         self._node, self._weights, self._writes = Channel(link, group), weights, writes
-        self._node.open(weights, skipped)
+        self._length = Length(is_within_loop, weights.optimizer_steps())
+        self._node.open(weights, skipped, self._length.resumed_at)
         first = self._node.hear(waits=True)
         if not first or first["do"] == "alone":
             raise Alone
         self._fragments, self._watch = Fragments(weights), Watch(weights)
-        self._counter, self._range_test, self._length = StepCounter(weights), RangeTest(), Length(is_within_loop)
+        self._counter, self._range_test = StepCounter(weights), RangeTest()
         self._looks = Looks(weights, self._fetch, self._may_look, writes, group)
         # The calls that an exchange has yet to make. They remain if Ctrl-C interrupts it.
         self._pending_calls: list[Callable[[], None]] = []
@@ -93,7 +97,12 @@ class Member:
         self._farewell: dict[str, Any] | None = None
         # The last step that began at the agreed model, and whether the present one does.
         self._probed_at, self._is_at_agreed = 0, False
+        self._backup = Backup(weights, link is not None, self._looks.hide, self._has_own_choice)
+        # Whether its first round keeps weights that are ahead of the run.
+        self._may_lead = False
         self._obey(first)
+        if first["do"] == "start":
+            self._obey_next(waits=True)
         weights.note_start()
         if Seeds.are_given() and link and not Seeds.has_told:
             Seeds.has_told = True
@@ -168,6 +177,7 @@ class Member:
         now, length = self._round, self._length
         self._watch.count_step()
         length.count(steps, self._counter.is_new)
+        self._backup.note_steps(steps, is_last=length.left == 0)
         now.taken, self.step, self._looks.lines.step = now.taken + steps, self.step + steps, self._watch.steps
         is_near_end = length.left is not None and length.left < WINDOW
         if self._is_at_agreed and not self._losses.is_logged:
@@ -195,9 +205,8 @@ class Member:
             self._probed_at = steps
             self._looks.show(partial(self._fetch, is_quiet=True))
 
-    def leave(self, wait_s: float | None = None) -> None:
+    def leave(self) -> None:
         """Sends the last steps, and waits for the agreed model with them. Weights that the script has written stay."""
-        self._node.set_timeout(wait_s)
         self._resume()
         self._report_undone()
         keeps = not self._weights.trained or self._node.group.share(self._has_own_choice())
@@ -211,11 +220,8 @@ class Member:
         self._loads = not keeps
         if self.is_finished:
             self._load()
-        elif self._is_on_its_own() and self._node.group.ranks is None:
-            self._node.set_timeout(LAST_ROUND_WAIT_S)
-            with suppress(TimeoutError):
-                self._finish()
         else:
+            self._node.begin_exit()
             self._finish()
 
     def _has_own_choice(self) -> bool:
@@ -257,6 +263,8 @@ class Member:
         self._looks.forget()
         self._watch.minibatch.close()
         self._orthogonalizer.matrices, self._orthogonalizer.open = [], []
+        if not has_steps:
+            self._backup.before_dropping()
         self._weights.drop(keeps_copy=has_steps)
         if has_steps:
             self._writes.begin()
@@ -267,10 +275,14 @@ class Member:
         if has_next:
             self._farewell = {"weights": "own"}
         self.note_end()
+        if not has_next:
+            self._backup.at_end()
+        self._backup.forget()
         self._node.say("farewell", **self._farewell or {}, next=has_next, has_others=has_others)
         self.abandon()
 
     def abandon(self) -> None:
+        self._backup.at_end()
         self._looks.stop()
         self._watch.minibatch.close()
         self._node.close()
@@ -317,7 +329,8 @@ class Member:
             span = [now.order["frozen"], len(node.model())] if reason else now.order["cut"]
             finish = self._fragments.cut(span, node.model())
             now.copying += time.thread_time() - worked
-            report = {"steps": now.taken, "seconds": max(began - now.began, 0), "copying": now.copying}
+            steps = min(now.taken, STEPS_MAX)
+            report = {"steps": steps, "seconds": now.seconds(steps, began), "copying": now.copying}
             report |= {"minibatch": self._watch.hash, "orthogonalized": self._orthogonalizer.parameters}
             report |= {"seeds": self._seeds} | ({reason: True} if reason else {})
             progress = self._progress(has_arrived=reason == "arrives")
@@ -336,11 +349,13 @@ class Member:
         """A loop has no step left only when the member has arrived."""
         length = self._length
         left = 0 if has_arrived else length.left if length.left is None else max(length.left, 1)
-        return {"phase": length.phase, "done": length.done, "left": left, "frozen": self._weights.frozen()}
+        return {"phase": length.phase, "done": length.position, "left": left, "frozen": self._weights.frozen()}
 
     def _obey_next(self, waits: bool) -> bool:
         """Obeys the node's next order. Returns False if there is none."""
-        began, order = time.monotonic() if waits else 0, self._node.hear(waits)
+        now = self._round
+        need = "end" if now.is_limited and now.taken >= now.left else "round"
+        began, order = time.monotonic() if waits else 0, self._node.hear(waits, need if waits else None)
         if order is None:
             return False
         if waits:
@@ -351,14 +366,61 @@ class Member:
     def _obey(self, order: dict[str, Any]) -> None:
         if order["do"] == "train":
             self._merge(order)
+        elif order["do"] == "start":
+            self._start(order)
         elif order["do"] == "ahead":
-            self._round.ahead, self._round.is_stale = order["steps"], order.get("stands_still", True)
-            self._round.waits = order.get("waits", True)
+            self._round.go_ahead(order)
+            if self._round.is_stale:
+                self._backup.note_standstill()
         else:
             self._take(order)
 
+    def _start(self, order: dict[str, Any]) -> None:
+        """Takes the weights with which the script begins. They may be ahead of the run, and the run may be away."""
+        backup, is_ahead = self._backup, order["backlog"] > 0
+        self.number, self.step, backup.prefix = order["member"], order["step"], order["backups"]
+        if not is_ahead:
+            # Its own checkpoint is not known to continue the run, but it may have steps that the run lacks.
+            own_steps = self._length.resumed_at or self._weights.optimizer_steps()
+            backup.unsent, backup.is_of_run = own_steps - order["counted"], False
+        if order["offset"] is not None:
+            numbers = self._node.model(order["offset"])
+            self._node.group.spread(numbers)
+            self._give_up_first_weights(numbers, is_told=not is_ahead)
+            self._weights.thaw(order["frozen"])
+            for part in self._fragments.parts([0, len(numbers)]):
+                self._fragments.merge(part, numbers, adds=False)
+            torch.clear_autocast_cache()
+        if is_ahead or order["offset"] is not None:
+            self._may_lead = order["may_lead"]
+            backup.step, backup.unsent, backup.is_of_run = order["step"], order["backlog"], True
+            backup.resumed_step = order["step"] if is_ahead else 0
+
+    def _give_up_first_weights(self, numbers: torch.Tensor, is_told: bool = True) -> None:
+        """These numbers are about to replace the weights with which the script has started."""
+        if self._weights.are_near(numbers):
+            self._backup.unsent = 0
+            return
+        self._backup.before_replacing()
+        replace_copies(self._weights, numbers)
+        if self._node.link and is_told:
+            print("note: your script goes on from the run's weights, instead of its own", file=sys.stderr)
+
+    def _keep_lead(self, order: dict[str, Any]) -> dict[str, Any]:
+        """Takes the merge out of the first round's order if the weights are ahead. Their lead counts as steps."""
+        lead, may_lead, self._may_lead = self._backup.step - order["step"], self._may_lead, False
+        if not may_lead or lead <= 0:
+            return order
+        self._round.untimed, self._round.taken = lead - self._round.taken, lead
+        return order | {"merge": [0, 0], "leads": True}
+
     def _merge(self, order: dict[str, Any]) -> None:
         now, numbers, began, worked = self._round, self._node.model(), time.monotonic(), time.thread_time()
+        order = self._keep_lead(order)
+        replaces = not order["add"] and "leads" not in order
+        if replaces and now.is_stale:
+            # The steps that it has taken alone are undone.
+            now.taken, now.began = 0, began
         now.open(order)
         self.number, self.step = order["member"], order["step"] + now.taken
         self._node.group.spread(numbers[slice(*order["merge"])])
@@ -368,12 +430,14 @@ class Member:
         if order["reset"]:
             self._brake.reset()
             self._losses.roll_back()
-        if now.number == 1 and order["step"] >= LATE_STEPS and self._node.link:
+        is_resumed = self._length.resumed_at > 0 or "leads" in order
+        if now.number == 1 and order["step"] >= LATE_STEPS and self._node.link and not is_resumed:
             print(f"note: the run is at step {order['step']}; {LATE_NOTE}", file=sys.stderr)
-        if now.number == 1 and not self._weights.are_near(numbers):
-            replace_copies(self._weights, numbers)
-            if self._node.link:
-                print("note: your script goes on from the run's weights, instead of its own", file=sys.stderr)
+        if replaces and now.number == 1:
+            self._give_up_first_weights(numbers)
+        elif replaces and not order["reset"]:
+            self._backup.before_replacing()
+        self._backup.note_order(order, 0 if replaces else now.taken)
         self._weights.thaw(order["frozen"])
         self._fragments.settle()
         self._writes.pruning.notice(may_wait=False)
@@ -390,12 +454,25 @@ class Member:
 
     def _take(self, order: dict[str, Any]) -> None:
         """Loads the agreed model with which the node releases the script, or with which the run has ended."""
+        if order.get("keeps"):
+            self._looks.hide()
+            self._weights.write(self._node.model(order["offset"]))
+            order = order | {"step": self.step}
+        else:
+            self._note_unsent(order)
         self._given, self.step, self.is_finished = order, order["step"], order["do"] == "finish"
         self._round.ahead = 0
         self._weights.thaw(order.get("frozen", 0))
         self._node.group.spread(self._node.model(order["offset"]))
         self._pending_calls = [self._load, self._note_given]
         self._resume()
+
+    def _note_unsent(self, order: dict[str, Any]) -> None:
+        """Notes what the run lacks when it gives its model. That may be older than the script's weights."""
+        if self._round.number > 0:
+            self._backup.note_order(order, self._round.taken)
+        if not order.get("is_own"):
+            self._backup.before_replacing()
 
     def _note_given(self) -> None:
         if self._loads:
@@ -461,7 +538,7 @@ class Member:
         """The numbers of the agreed model. A script that `is_asked` for them gets even a stale one."""
         if is_asked or not self._round.is_stale:
             order = self._node.ask_for_model(is_shared=is_asked or self._weights.is_sharded)
-            if is_asked or not order.get("is_stale"):
+            if not order.get("keeps") and (is_asked or not order.get("is_stale")):
                 return self._node.model(order["offset"])
         if not is_quiet:
             self._looks.tell_once(
@@ -478,8 +555,10 @@ class Round:
         self.order: dict[str, Any] | None = None
         # With an order, the member cuts after `due` steps. Without one, it waits after `ahead` steps.
         self.number, self.taken, self.due, self.ahead = 0, 0, 0, 0
-        # The steps from the last cut to the end of the run.
-        self.left = 0
+        # The steps from the last cut to the end of the run, and whether the node has told them yet.
+        self.left, self.is_limited = 0, False
+        # Those of `taken` that an earlier start of the script has taken.
+        self.untimed = 0
         # Whether the node can release the script, and whether the agreed model lacks the steps since the last order.
         self.releases, self.is_stale = False, False
         # Whether a script that ends its loop waits for the next order.
@@ -491,10 +570,29 @@ class Round:
         # Weights that replace the member's own undo its steps so far.
         due = order["steps"] + (0 if order["add"] else self.taken)
         self.order, self.number, self.due, self.left = order, self.number + 1, min(due, order["left"]), order["left"]
-        self.releases, self.is_stale, self.waits = order["releases"], False, True
+        self.releases, self.is_stale, self.waits, self.is_limited = order["releases"], False, True, True
+
+    def go_ahead(self, order: dict[str, Any]) -> None:
+        """The next round is late."""
+        self.ahead, self.is_stale, self.waits = (
+            order["steps"],
+            order.get("stands_still", True),
+            order.get("waits", True),
+        )
+        if "limit" in order:
+            self.left = min(self.left, order["limit"]) if self.is_limited else order["limit"]
+            self.ahead, self.is_limited = self.left, True
+
+    def seconds(self, steps: int, now: float) -> float:
+        """How long this number of its steps has taken, at the pace of those that it has timed."""
+        seconds = max(now - self.began, 0)
+        if steps == self.taken and not self.untimed:
+            return seconds
+        # The first step has begun before the run.
+        return seconds * max(steps - 1, 1) / max(self.taken - self.untimed - 1, 1)
 
     def close(self) -> None:
         assert self.order
         self.left -= self.taken
         self.ahead = min(self.order["ahead"], self.left)
-        self.order, self.taken, self.began, self.copying = None, 0, time.monotonic(), 0.0
+        self.order, self.taken, self.untimed, self.began, self.copying = None, 0, 0, time.monotonic(), 0.0

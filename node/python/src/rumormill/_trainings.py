@@ -87,10 +87,11 @@ class Trainings:
 
     def abandon(self) -> None:
         """Leaves the present run without a last line, because the script has failed."""
-        if self.present and self.link:
-            self.link.close()
+        # The node may end as soon as the link is closed, and a backup must be whole by then.
         if member := self.member:
             member.abandon()
+        if self.present and self.link:
+            self.link.close()
         self.present = None
 
     def end(self, has_next: bool = False) -> None:

@@ -209,6 +209,11 @@ class Weights:
             "memory": self.host_bytes(),
         }
 
+    def optimizer_steps(self) -> int:
+        """The steps that the optimizers have counted, as Adam does. A script that resumes has loaded them."""
+        states = (state for own in self.optimizers.values() for state in getattr(own, "state", {}).values())
+        return next((int(state["step"]) for state in states if isinstance(state, dict) and "step" in state), 0)
+
     def host_bytes(self) -> int:
         """The memory that the script needs as a member: a copy for looks, what rounding takes, and pinned memory."""
         total = 0

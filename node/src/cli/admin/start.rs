@@ -59,7 +59,7 @@ pub(crate) fn run(args: &StartArgs) -> Result<u8> {
     }
     command.arg(&args.command).args(arguments).stdin(Stdio::null());
     command.stdout(log.as_file().try_clone()?).stderr(log.as_file().try_clone()?);
-    command.env(crate::cli::train::restart::CRASHES, "");
+    command.env(crate::cli::train::supervised::CRASHES, "");
     let mut node = crate::system::spawn_detached(&mut command).context("cannot start the node")?;
     let Some(directory) = follow(&mut node, log.reopen()?, &home, args.command == "share")? else {
         return Ok(node.wait()?.code().map_or(1, |code| code as u8));

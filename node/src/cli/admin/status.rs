@@ -4,7 +4,7 @@ use std::path::Path;
 
 use anyhow::{Context, Result};
 
-use crate::cli::common::which_run::{command_for, existing_directory};
+use crate::cli::common::which_run::existing_directory;
 use crate::config::run_file::RunFile;
 use crate::console::report;
 use crate::daemon::report::api::{Answer, Request};
@@ -12,6 +12,7 @@ use crate::daemon::report::control;
 use crate::daemon::report::history::Point;
 use crate::daemon::report::members;
 use crate::daemon::report::view::Measure;
+use crate::storage::file::command_for;
 use crate::storage::file::newest;
 
 /// Show the status of a running node.

@@ -11,6 +11,7 @@ use rumormill::base::id::NodeId;
 use rumormill::consensus::ticket::Guest;
 use rumormill::data::summary::SUMMARY_LEN_MAX;
 use rumormill::protocol::message::{Request, Response};
+use rumormill_supervisor::{DEADLINES, duration};
 
 use crate::config::address::bootstrap;
 use crate::config::amount::Bytes;
@@ -22,9 +23,6 @@ use crate::net::{
 };
 use crate::storage::identity::Identity;
 pub(crate) use nearby::runs_nearby;
-
-/// Maximum time for reaching a node. The network limits the time of its answers.
-const ANSWER_WAIT: Duration = Duration::from_secs(20);
 
 /// The most time that is added for a lookup of public relays, and for holes.
 const DETOUR_MAX: Duration = Duration::from_secs(40);
@@ -88,7 +86,7 @@ impl Visit {
             guest,
             addresses,
             host,
-            patience: ANSWER_WAIT,
+            patience: duration(DEADLINES.inviter),
             is_quiet: false,
             problem: None,
             news_at: Instant::now() + NEWS,
@@ -212,7 +210,10 @@ impl Visit {
                         true => NOT_AT_RELAYS.into(),
                         false => format!("{reason} ({hint})"),
                     };
-                    if self.problem.is_none() && self.patience == ANSWER_WAIT && !self.is_quiet {
+                    if self.problem.is_none()
+                        && self.patience == duration(DEADLINES.inviter)
+                        && !self.is_quiet
+                    {
                         let left = deadline.saturating_duration_since(Instant::now()).as_secs();
                         say!("no answer yet: {problem}; trying for {left} s more");
                     }
@@ -228,7 +229,7 @@ impl Visit {
         let problem = self.problem.as_deref().unwrap_or("no answer");
         let remedy = match self.guest {
             Some(_) if !has_public_relays(&self.addresses) => {
-                "; if that member has left an open run, ask another one for `rumormill invite`"
+                "; the run may also have ended. If that member has left an open run, ask another one for `rumormill invite`"
             }
             _ => "",
         };

@@ -71,10 +71,3 @@ pub(crate) fn fitting() -> Result<Vec<PathBuf>> {
     fitting.sort_by_cached_key(|own| std::cmp::Reverse((running.contains(own), written(own))));
     Ok(fitting)
 }
-
-/// A command for the user to type, such as `rumormill export --data-dir DIR`, that is about the run of this data directory.
-pub(crate) fn command_for(command: &str, directory: &Path) -> String {
-    let directory = oldest(directory).to_string_lossy().into_owned();
-    let quoted = crate::system::join(std::slice::from_ref(&directory)).unwrap_or(directory);
-    format!("rumormill {command} --data-dir {quoted}")
-}

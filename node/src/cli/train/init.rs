@@ -1,20 +1,25 @@
 //! `rumormill init`: writes a commented `run.toml`.
 
 use std::path::PathBuf;
+use std::sync::Arc;
 
-use crate::console::refuse_if;
 use anyhow::{Context, Result, bail};
+use rumormill::base::time::Time;
 use rumormill::consensus::voters::EARLY_VOTERS;
 use rumormill::data::shard::Shards;
 use rumormill::data::source::DIGITS;
 use rumormill::model::objective::Split;
 use rumormill::run::manifest::{Admission, Founders, Manifest};
+use rumormill_supervisor::Found;
 
 use crate::config::gradient::GradientChoice;
 use crate::config::inputs::Inputs;
 use crate::config::node_settings::NodeSettings;
 use crate::config::run_args::RunArgs;
 use crate::config::run_file::RunFile;
+use crate::console::refuse_if;
+use crate::driver::{Command, Preparation, Remote, ScriptCommand};
+use crate::script::Session;
 use crate::storage::checkpoint::write_base;
 use crate::storage::file::write_atomically;
 use crate::storage::identity::Identity;
@@ -170,9 +175,27 @@ pub(crate) fn with_whole_paths(inputs: &Inputs) -> Inputs {
 /// Runs the command.
 pub(crate) fn run(args: &InitArgs) -> Result<u8> {
     args.run.check_for_script()?;
-    super::with_scripts(args.run.inputs.training_script(None), 1, false, None, |scripts| {
-        init(&InitArgs { run: args.run.with_session(&scripts.sessions), ..args.clone() })
-    })
+    if args.run.inputs.training_script(None).is_empty() {
+        return init(args);
+    }
+    super::supervised::run(WithScript(args.clone()), None, false)
+}
+
+/// A run of scripts begins with the weights at a script's first step. The script is ended there.
+struct WithScript(InitArgs);
+
+impl Command for WithScript {
+    fn prepare(&mut self, _: &Remote) -> Result<Preparation> {
+        Ok(Preparation::Scripts(Box::new(ScriptCommand::new(&self.0.run.inputs.script, false))))
+    }
+
+    fn find_run(&mut self, _: &[Arc<Session>], _: Time, _: &Remote) -> Result<Found> {
+        Ok(Found::Run)
+    }
+
+    fn run_node(&mut self, sessions: &[Arc<Session>], _: &Remote) -> Result<u8> {
+        init(&InitArgs { run: self.0.run.with_session(sessions), ..self.0.clone() })
+    }
 }
 
 fn init(args: &InitArgs) -> Result<u8> {

@@ -2,38 +2,43 @@
 
 mod code;
 pub(super) mod fetch;
-mod follow;
 mod stages;
 
 use std::io::IsTerminal;
 use std::path::Path;
+use std::sync::Arc;
 use std::time::Duration;
 
-use anyhow::{Result, anyhow, bail};
+use anyhow::{Context, Result, anyhow, bail};
 use clap::Args;
 use libp2p::Multiaddr;
-use rumormill::protocol::message::Request;
+use rumormill::base::time::Time;
+use rumormill::protocol::message::{Request, Response};
 use rumormill::protocol::stage::Stage;
 use rumormill::run::manifest::{Admission, Manifest};
+use rumormill_supervisor::{Aftermath, Found, Outcome, Step};
 
 use crate::cli::common::directory::{check_new_folder, directory_or_default, saved_ticket};
 use crate::cli::common::project::HASH_DIGITS;
 use crate::cli::common::rows::Unfit;
-use crate::cli::common::signal::was_signalled;
 use crate::cli::common::visit::{Visit, runs_nearby};
 use crate::cli::runtime;
-use crate::cli::train::launch::{Launch, Superseded};
+use crate::cli::train::launch::Launch;
+use crate::cli::train::member::{Member, after_end, with_script};
 use crate::cli::train::options::Options;
 use crate::cli::train::share::contradiction::contradiction;
-use crate::cli::train::{restart, scripts};
+use crate::cli::train::supervised::{self, is_in_background};
 use crate::config::address;
 use crate::config::inputs::Inputs;
 use crate::config::node_settings::Participation;
 use crate::config::run_args::RunArgs;
 use crate::config::run_file::RunFile;
 use crate::config::ticket::TicketLine;
-use crate::console::{Unreachable, exit_code, refuse_if};
+use crate::console::{Unreachable, message, refuse_if};
+use crate::driver::{Command, Preparation, Remote, ScriptCommand, Superseded};
 use crate::net::{Reach, has_public_relays, reach};
+use crate::script::Session;
+use crate::script::process::PARENT;
 use crate::storage::file::newest;
 use fetch::fetch;
 use stages::Stages;
@@ -99,6 +104,9 @@ impl Destination {
 /// Maximum time for reaching the inviting node, to tell it that this one cannot join.
 const TELLING_WAIT: Duration = Duration::from_secs(3);
 
+/// Time between two questions whether the creator has changed its project.
+const CHANGE_PAUSE: Duration = Duration::from_secs(2);
+
 impl JoinArgs {
     /// Takes the words of the ticket out of the arguments from which these were read. Returns the value for [`TICKET_VARIABLE`].
     pub(crate) fn take_ticket<T: PartialEq<str>>(&self, arguments: &mut Vec<T>) -> Option<String> {
@@ -135,16 +143,6 @@ impl JoinArgs {
 
 /// Runs the command.
 pub(crate) fn run(args: &JoinArgs) -> Result<u8> {
-    match join(args) {
-        // A script that has started this program cannot be started again.
-        Err(error) if error.is::<Superseded>() && args.settings.inputs.script != ["-"] => {
-            follow::begin_again()
-        }
-        ended => ended,
-    }
-}
-
-fn join(args: &JoinArgs) -> Result<u8> {
     // A node that has joined before needs no ticket, because its data directory has it.
     let joined_directory =
         args.options.data_dir.as_ref().filter(|directory| directory.join("run.toml").exists());
@@ -154,7 +152,7 @@ fn join(args: &JoinArgs) -> Result<u8> {
         if after.target().is_ok() {
             let mut args = after;
             args.settings.inputs.script.clear();
-            return join(&args);
+            return run(&args);
         }
         refuse_if(
             joined_directory.is_none(),
@@ -192,100 +190,175 @@ fn join(args: &JoinArgs) -> Result<u8> {
                 .retain(|own| ![Reach::Relayed, Reach::PublicRelays].contains(&reach(own))),
         }
     }
-    let run = destination.ticket.as_ref().map(TicketLine::run);
-    if let Some(plan) = kept(run.as_deref(), &args.options)? {
-        return take_part(fetch::newest(plan, &destination)?, &destination, args);
+    // A script that has started this program cannot be started again.
+    let follows = args.settings.inputs.script != [PARENT];
+    let join = Join { args: args.clone(), destination, may_tell: false, friend: None };
+    supervised::run(join, args.options.timeout, follows)
+}
+
+struct Join {
+    args: JoinArgs,
+    destination: Destination,
+    /// Whether the inviting node knows the request that says why a friend cannot join. Nodes of older programs do not.
+    may_tell: bool,
+    /// `None` until the run is known.
+    friend: Option<Friend>,
+}
+
+/// A member that has the run of its inviter.
+struct Friend {
+    member: Member,
+    stages: Stages,
+    /// The run that it has joined at first.
+    run: Manifest,
+    /// Whether it has a script of its own, instead of the creator's project.
+    has_own_script: bool,
+}
+
+impl Join {
+    fn friend(&mut self) -> Result<&mut Friend> {
+        self.friend.as_mut().context("the run was not fetched")
     }
-    // Nodes of older programs do not know the request that says why a friend cannot join.
-    let mut may_tell = false;
-    let ended = fetch(&destination, args, &mut may_tell)
-        .and_then(|plan| take_part(plan, &destination, args));
-    if let Some(Unfit { misfit, .. }) =
-        ended.as_ref().err().filter(|_| may_tell).and_then(|error| error.downcast_ref())
-    {
+
+    /// The plan of the run: the one that this machine has kept, or the inviting node's.
+    fn plan(&mut self, remote: &Remote) -> Result<Launch> {
+        let (args, destination) = (&self.args, &self.destination);
+        let run = destination.ticket.as_ref().map(TicketLine::run);
+        remote.reach(Step::Fetching);
+        let mut plan = match kept(run.as_deref(), &args.options)? {
+            Some(plan) => fetch::newest(plan, destination)?,
+            None => fetch(destination, args, &mut self.may_tell, remote)?,
+        };
+        remote.reach(Step::Reading);
+        args.settings.inputs.put_into(&mut plan.file.node.inputs);
+        let mut settings = RunArgs { from: None, ..args.settings.clone() };
+        if plan.file.run.tickets_of.is_some() {
+            // The length of the run that this line was written for may have been another.
+            (settings.rounds, settings.seconds) = (None, None);
+        }
+        if let Some(contradiction) =
+            contradiction(&settings, None, &plan.file, Path::new("the run"))?
+        {
+            bail!("{contradiction}; leave it out");
+        }
+        plan.ticket.clone_from(&destination.ticket);
+        plan.is_guest = true;
+        Ok(plan)
+    }
+
+    /// Tells the inviting node why this one cannot join.
+    fn tell_unfit(&self, Unfit { misfit, .. }: &Unfit) -> Result<()> {
         runtime()?.block_on(async {
-            let mut visit = destination.visit()?;
+            let mut visit = self.destination.visit()?;
             visit.patience = TELLING_WAIT;
             // The error says enough if the other node is gone.
             let _ = visit.ask(&Request::Unfit(*misfit)).await;
-            anyhow::Ok(())
-        })?;
+            Ok(())
+        })
     }
-    ended
 }
 
-fn take_part(mut plan: Launch, destination: &Destination, args: &JoinArgs) -> Result<u8> {
-    args.settings.inputs.put_into(&mut plan.file.node.inputs);
-    let mut settings = RunArgs { from: None, ..args.settings.clone() };
-    if plan.file.run.tickets_of.is_some() {
-        // The length of the run that this line was written for may have been another.
-        (settings.rounds, settings.seconds) = (None, None);
-    }
-    if let Some(contradiction) = contradiction(&settings, None, &plan.file, Path::new("the run"))? {
-        bail!("{contradiction}; leave it out");
-    }
-    plan.ticket.clone_from(&destination.ticket);
-    let mut options = args.options.clone();
-    options.peer.extend(destination.addresses.iter().cloned());
-    if super::is_over(&plan) {
-        return Ok(0);
-    }
-    let (run, mut stages) = (plan.file.run.clone(), Stages::new(&plan, destination, args));
-    let (directory, mut may_be_mended) = (plan.directory.clone(), true);
-    let ended = code::enter(&plan, destination, args, &mut stages).and_then(|project| {
-        let (command, place) = project.unzip();
-        may_be_mended = place.is_some();
-        let command = command.as_ref().unwrap_or(&settings.inputs.script);
+impl Command for Join {
+    fn prepare(&mut self, remote: &Remote) -> Result<Preparation> {
+        let plan = self.plan(remote)?;
+        let (args, destination) = (&self.args, &self.destination);
+        let own_words = &args.settings.inputs.script;
+        let ended = after_end(&plan, own_words, args.options.stay);
+        let mut options = args.options.clone();
+        options.peer.extend(destination.addresses.iter().cloned());
+        let Friend { member, stages, run, has_own_script } = self.friend.insert(Friend {
+            stages: Stages::new(&plan, destination, args, remote),
+            run: plan.file.run.clone(),
+            member: Member::new(plan, options),
+            has_own_script: false,
+        });
+        if let Some(ended) = ended {
+            return Ok(ended);
+        }
+        let (words, place) = code::enter(&member.plan, destination, args, stages)?.unzip();
+        *has_own_script = place.is_none();
+        let words = words.as_ref().unwrap_or(own_words);
+        let inputs = &mut member.plan.file.node.inputs;
         if run.is_black_box() {
-            let inputs = &mut plan.file.node.inputs;
-            (inputs.script, inputs.function.place) = (command.clone(), place.clone());
+            (inputs.script, inputs.function.place) = (words.clone(), place);
+            stages.enter(Stage::Training);
+            return Ok(Preparation::Node);
+        }
+        if inputs.minimize.is_some() || words.is_empty() {
+            return Ok(Preparation::Node);
+        }
+        stages.enter(Stage::Starting);
+        let script = ScriptCommand { place, ..ScriptCommand::new(words, args.options.json) };
+        Ok(with_script(&member.plan, script))
+    }
+
+    fn find_run(
+        &mut self,
+        sessions: &[Arc<Session>],
+        founders_wait: Time,
+        _: &Remote,
+    ) -> Result<Found> {
+        let destination = self.destination.clone();
+        let Friend { member, stages, .. } = self.friend()?;
+        if stages.stage() != Stage::Training {
+            fetch::base_of_script(&mut member.plan, &sessions[0], &destination)?;
             stages.enter(Stage::Training);
         }
-        if plan.file.node.inputs.minimize.is_some() || command.is_empty() || run.is_black_box() {
-            return super::trainings::run(plan, &options, None, &mut Default::default());
-        }
-        restart::around(|| {
-            stages.enter(Stage::Starting);
-            let ended =
-                scripts::around(command, place.as_ref(), 1, options.json, Some(&run), |scripts| {
-                    fetch::base_of_script(&mut plan, &scripts.sessions[0], destination)?;
-                    stages.enter(Stage::Training);
-                    super::trainings::run(plan, &options, None, scripts)
-                })?;
-            match ended {
-                _ if was_signalled() => stages.stop(),
-                (code, is_scripts)
-                    if code != 0 && (is_scripts || stages.stage() == Stage::Starting) =>
-                {
-                    stages.fail(code)?
-                }
-                _ => {}
-            }
-            Ok(ended)
-        })
-    });
-    let code = match ended {
-        Err(error)
-            if !(error.is::<Superseded>() || error.is::<Unreachable>() || error.is::<Unfit>()) =>
-        {
-            let text = format!("error: {}", crate::cli::message(&error));
-            say!("{text}");
-            stages.tail.add(text.as_bytes());
-            stages.fail(exit_code(&error))?;
-            may_be_mended &= ![Stage::Deciding, Stage::Training].contains(&stages.stage());
-            exit_code(&error)
-        }
-        ended => ended?,
-    };
-    // Only the creator can mend its project.
-    let may_wait = std::io::stdin().is_terminal()
-        && !restart::is_wanted()
-        && !super::save::has_ended(&directory);
-    if may_wait && may_be_mended && stages.has_failed() && follow::await_change(&run, destination)?
-    {
-        bail!(Superseded);
+        member.find_run(&sessions[0], founders_wait)
     }
-    Ok(code)
+
+    fn run_node(&mut self, sessions: &[Arc<Session>], remote: &Remote) -> Result<u8> {
+        self.friend()?.member.run_node(sessions, remote)
+    }
+
+    fn report(&mut self, outcome: Outcome, error: Option<&anyhow::Error>) -> Result<Aftermath> {
+        if let Some(unfit) = error.and_then(anyhow::Error::downcast_ref).filter(|_| self.may_tell) {
+            self.tell_unfit(unfit)?;
+        }
+        let Some(Friend { member, stages, has_own_script, .. }) = &mut self.friend else {
+            return Ok(Aftermath::default());
+        };
+        // Only the creator can mend its project.
+        let mut may_be_mended = !*has_own_script;
+        match error {
+            Some(error)
+                if error.is::<Superseded>() || error.is::<Unreachable>() || error.is::<Unfit>() => {
+            }
+            Some(error) => {
+                stages.tail.add(format!("error: {}", message(error)).as_bytes());
+                stages.fail(outcome.code)?;
+                may_be_mended &= ![Stage::Deciding, Stage::Training].contains(&stages.stage());
+            }
+            None if outcome.was_signalled && stages.stage() == Stage::Starting => stages.stop(),
+            None if outcome.has_script_failed && !outcome.was_signalled => {
+                stages.fail(outcome.code)?
+            }
+            None => {}
+        }
+        let aftermath = member.aftermath();
+        let may_wait =
+            std::io::stdin().is_terminal() && !is_in_background() && !aftermath.has_run_ended;
+        Ok(Aftermath {
+            awaits_change: may_wait && may_be_mended && stages.has_failed(),
+            ..aftermath
+        })
+    }
+
+    fn await_change(&mut self) -> Result<()> {
+        let run = self.friend()?.run.clone();
+        runtime()?.block_on(async {
+            let mut visit = self.destination.visit()?;
+            visit.is_quiet = true;
+            loop {
+                if let Ok(Response::Manifest(theirs)) = visit.ask(&Request::Manifest).await
+                    && theirs.revises(&run)
+                {
+                    return Ok(());
+                }
+                visit.rest(CHANGE_PAUSE).await;
+            }
+        })
+    }
 }
 
 /// The run in the data directory, if this machine has joined before. Then no other node is needed. `expected` is the short

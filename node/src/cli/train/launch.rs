@@ -17,7 +17,6 @@ use crate::cli::admin::resume;
 use crate::cli::common::directory::{
     check_admission, checkpoints_of, directory_or_default, guest, home, keep_base,
 };
-use crate::cli::common::which_run::command_for;
 use crate::cli::common::{project, rows};
 use crate::cli::runtime;
 use crate::cli::train::r#continue::follow;
@@ -32,6 +31,7 @@ use crate::config::fault::Lab;
 use crate::config::gradient::GradientChoice;
 use crate::config::prepared::{Prepared, cores};
 use crate::config::run_file::RunFile;
+use crate::config::task::LearnerKind;
 use crate::config::ticket::TicketLine;
 use crate::console::{Unreachable, usage};
 use crate::daemon::Daemon;
@@ -43,12 +43,13 @@ use crate::daemon::report::summary::NodeSummary;
 use crate::daemon::report::view::Measure;
 use crate::daemon::setup::{Ending, NodeEnd, Setup};
 use crate::daemon::sync::Checkpoints;
+use crate::driver::{Remote, Superseded};
 use crate::script::Session;
-use crate::storage::file::{make_private, newest, remove_parts, write_atomically};
+use crate::storage::file::{command_for, make_private, newest, remove_parts, write_atomically};
 use crate::storage::identity::{DirectoryLock, Identity, node_of};
 use crate::storage::run_key::RunKey;
 use crate::storage::running::Registration;
-use crate::storage::{checkpoint, run_key};
+use crate::storage::{backups, checkpoint, run_key};
 use folder::{OpenLog, keep_files, open_log};
 
 /// A node that is to be started.
@@ -68,6 +69,8 @@ pub(crate) struct Launch {
     pub shares_data: bool,
     /// Whether this process has just made the data directory, so that the node cannot have signed anything in the run.
     pub is_new: bool,
+    /// Whether the node has come to a creator that was there. Then it does not wait for founders while that is away.
+    pub is_guest: bool,
     /// See [`Config::awaited`].
     pub awaited: Option<(usize, Time)>,
 }
@@ -111,6 +114,7 @@ impl Launch {
             ticket: None,
             shares_data: false,
             is_new: false,
+            is_guest: false,
             awaited: None,
         }
     }
@@ -118,11 +122,6 @@ impl Launch {
 
 /// What a command does as soon as the node is running.
 pub(crate) type OnStarted = Box<dyn FnOnce(Handle) + Send>;
-
-/// A script's run goes on in a new one, so the script must begin again.
-#[derive(Debug, thiserror::Error)]
-#[error("the run goes on in a new one; start the same command again to follow it")]
-pub(crate) struct Superseded;
 
 /// How a node has ended.
 pub(crate) struct End {
@@ -136,24 +135,21 @@ pub(crate) struct End {
 pub(crate) fn run(
     mut plan: Launch,
     options: &Options,
-    mut on_started: Option<OnStarted>,
+    on_started: OnStarted,
+    remote: &Remote,
 ) -> Result<End> {
-    let timeout = match options.timeout.map(Duration::try_from_secs_f64).transpose() {
-        Ok(timeout) if timeout != Some(Duration::ZERO) => timeout,
-        _ => {
-            return Err(usage("--timeout must be a positive number"));
-        }
-    };
+    let mut on_started = Some(on_started);
     if !(options.exchanges_per_round > 0.0 && options.exchanges_per_round.is_finite()) {
         return Err(usage("--exchanges-per-round must be a positive number"));
     }
     let runtime = runtime()?;
     loop {
+        let has_scripts = plan.file.run.has_scripts();
         let (directory, inputs) = (plan.directory.clone(), plan.file.node.inputs.clone());
-        if let Some(end) = runtime.block_on(start(plan, options, timeout, on_started.take()))? {
+        if let Some(end) = runtime.block_on(start(plan, options, on_started.take(), remote))? {
             return Ok(end);
         }
-        anyhow::ensure!(inputs.session.is_none(), Superseded);
+        anyhow::ensure!(!has_scripts, Superseded);
         // The node continues in the new run. A later start of the same command does so, too.
         plan = Launch::followed(&directory)?
             .context("the run that this node follows was not saved")?;
@@ -165,8 +161,8 @@ pub(crate) fn run(
 async fn start(
     mut plan: Launch,
     args: &Options,
-    timeout: Option<Duration>,
     on_started: Option<OnStarted>,
+    remote: &Remote,
 ) -> Result<Option<End>> {
     let directory = plan.directory.clone();
     let _lock = DirectoryLock::acquire(&directory)?;
@@ -177,7 +173,12 @@ async fn start(
     // The key of a local run's process is as new as its log.
     let distrust_log = Identity::exists(&directory) && !args.with_parent && !plan.is_new;
     let identity = Identity::load_or_create(&directory)?;
-    let prepared = prepare(&mut plan)?;
+    let session = plan.file.node.inputs.session.clone();
+    let only_serves = args.stay && plan.file.run.has_scripts() && session.is_none();
+    let prepared = prepare(&mut plan, only_serves)?;
+    if let Some(session) = session.as_ref().filter(|_| !crate::script::is_trial()) {
+        session.keep_backups(backups::prefix(&directory, plan.file.run.run_id())?);
+    }
     let keeper = Keeper {
         file: plan.file.clone(),
         dataset: Arc::clone(&prepared.dataset),
@@ -193,20 +194,29 @@ async fn start(
     if let Some(page) = &page {
         tracing::info!("watch it at http://{}/", page.local_addr()?);
     }
-    let (daemon, handle) =
-        Daemon::new(Setup { on_model: Some(on_model), distrust_log, timeout, ..setup })?;
+    let (daemon, handle) = Daemon::new(Setup {
+        on_model: Some(on_model),
+        distrust_log,
+        leaves_with_script: !only_serves,
+        is_guest: plan.is_guest,
+        wait: Some(remote.wait.clone()),
+        ..setup
+    })?;
     // Of the processes of a local run, the first one names the model. A trial of `doctor` keeps none.
     let is_named = args.index == 0 && !crate::script::is_trial();
     folder.get_or_init(|| is_named.then(|| keeper.folder_of_node(&directory)).flatten());
-    super::restart::note_start(&directory);
+    remote.note_directory(&directory);
     let ended_file = directory.join(super::save::ENDED_FILE);
-    let _ = std::fs::remove_file(&ended_file);
     let _controls = open_controls(&directory, args, &handle);
+    if !only_serves {
+        let _ = std::fs::remove_file(&ended_file);
+        note_command(&directory, args);
+    }
     let _watcher = AbortOnDrop::spawn(watch(handle.clone(), run_key.is_some(), args.stay));
     if let Some(on_started) = on_started {
         on_started(handle.clone());
     }
-    let outcomes = run_nodes(vec![daemon], vec![handle], &args.show, page).await?;
+    let outcomes = run_nodes(vec![daemon], vec![handle], &args.show, page, remote).await?;
     let mut outcome = outcomes.into_iter().next().context("one node has one outcome")?;
     if let Some(next) = &outcome.next {
         follow(&directory, plan.file.node, &next.manifest, |path| {
@@ -227,25 +237,32 @@ async fn start(
     }
     let members = outcome.status_report.status.members;
     let is_passing = |own: &Arc<Session>| own.has_next() || own.is_member() == Some(false);
-    if plan.file.node.inputs.session.as_ref().is_some_and(is_passing)
-        && outcome.status_report.status.differing.is_empty()
+    if session.as_ref().is_some_and(is_passing) && outcome.status_report.status.differing.is_empty()
     {
         return Ok(Some(End { code: 0, members }));
     }
     outcome.status_report.line.accuracy_alone = alone.try_recv().ok();
     let code = finish(args, &plan.file.run.model, &directory, &outcome)?;
-    if outcome.have_scripts_ended {
+    // A script that has crashed after a loop may have another one.
+    if outcome.have_scripts_ended && !session.is_some_and(|session| session.has_crashed()) {
         write_atomically(&ended_file, [])?;
     }
     let has_ended = outcome.ending == Ending::Certified || outcome.have_scripts_ended;
     if code == 0 && has_ended && !args.with_parent {
+        if !outcome.lacking.is_empty() && !only_serves {
+            say!(
+                "{} may lack the final model; `{}` serves it, without your script",
+                rumormill::data::listed(outcome.lacking.into_iter()),
+                command_for("node --stay", &directory)
+            );
+        }
         train_on::advice(&plan.file.run, run_key.is_some()).iter().for_each(|line| say!("{line}"));
     }
     Ok(Some(End { code, members }))
 }
 
 /// Loads the data and the model, and tells the user what was found in them.
-fn prepare(Launch { file, directory, .. }: &mut Launch) -> Result<Prepared> {
+fn prepare(Launch { file, directory, .. }: &mut Launch, only_serves: bool) -> Result<Prepared> {
     #[cfg(feature = "language")]
     crate::config::scorer::check(
         &file.run,
@@ -254,6 +271,9 @@ fn prepare(Launch { file, directory, .. }: &mut Launch) -> Result<Prepared> {
     let has_own_rows = file.run.has_own_rows();
     let mut prepared =
         rows::prepare(file, directory).map_err(|error| rows::unfit(error, has_own_rows))?;
+    if only_serves {
+        prepared.task.learner = LearnerKind::Script(Some(Arc::new(Session::absent()?)));
+    }
     prepared.works()?;
     file.node.inputs = with_whole_paths(&file.node.inputs);
     prepared.task.threads = cores();
@@ -372,7 +392,6 @@ fn set_up(
         }),
         retain_heights: part.retain_heights,
         stay: args.stay,
-        leaves_with_script: true,
         limits,
         lab,
         ..Setup::new(prepared, identity, config, network, neighbors)
@@ -397,12 +416,18 @@ fn open_controls(directory: &Path, args: &Options, handle: &Handle) -> impl Size
             let _ = std::io::copy(&mut std::io::stdin(), &mut std::io::sink());
             handle.stop();
         });
-    } else if !crate::script::is_trial()
+    }
+    (socket, listed)
+}
+
+/// Lets `rumormill resume` repeat this command.
+fn note_command(directory: &Path, args: &Options) {
+    if !args.with_parent
+        && !crate::script::is_trial()
         && let Err(error) = resume::note(directory)
     {
         tracing::warn!("`rumormill resume` will not know this command: {error:#}");
     }
-    (socket, listed)
 }
 
 /// The nodes that are known to misbehave, including this one.

@@ -16,10 +16,12 @@ use std::time::{Duration, Instant};
 use anyhow::Result;
 use indicatif::{ProgressBar, ProgressStyle};
 use rumormill::aggregation::Rule;
+use rumormill::base::time::Time;
 use rumormill::fault::Fault;
 use rumormill::model::objective::Split;
 use rumormill::run::manifest::{Founders, MethodKind};
 use rumormill::subspace::projected_gradient::Gradient;
+use rumormill_supervisor::Found;
 use rumormill_topology::Topology;
 use rumormill_topology::rate::RateScheme;
 
@@ -44,7 +46,9 @@ use crate::daemon::report::status_report::StatusReport;
 use crate::daemon::report::summary::NodeSummary;
 use crate::daemon::report::view::Measure;
 use crate::daemon::setup::Setup;
+use crate::driver::{Command, Preparation, Remote, ScriptCommand};
 use crate::net::{allow_oversized, network_limits};
+use crate::script::Session;
 use crate::storage::identity::Identity;
 use crate::storage::models::RunFolder;
 
@@ -85,7 +89,7 @@ pub(crate) fn run(args: &LocalArgs) -> Result<u8> {
         if args.run.from.is_some() {
             return Err(usage("--from is not for the vector algorithms; see --algorithm"));
         }
-        return crate::cli::train::local::baselines::run(args, &topology);
+        return supervise(args, topology);
     }
     if args.vector.trace.is_some() {
         return Err(usage("--trace is for the vector algorithms; see --algorithm"));
@@ -99,19 +103,62 @@ pub(crate) fn run(args: &LocalArgs) -> Result<u8> {
         for (flag, is_given) in [("--baseline", args.baseline), ("--processes", args.processes)] {
             refuse_if(is_given, format!("{flag} is not for a script; leave it out"))?;
         }
-        let work = |own: &mut super::Scripts<'_>| scripts::run(args, &topology, own);
-        return super::with_scripts(
-            &args.run.inputs.script,
-            topology.node_count(),
-            args.json,
-            None,
-            work,
-        );
     }
+    supervise(args, topology)
+}
+
+fn supervise(args: &LocalArgs, topology: Topology) -> Result<u8> {
+    super::supervised::run(
+        Local { args: args.clone(), topology, has_trained: false },
+        args.timeout,
+        false,
+    )
+}
+
+struct Local {
+    args: LocalArgs,
+    topology: Topology,
+    /// Whether its scripts have had a training.
+    has_trained: bool,
+}
+
+impl Command for Local {
+    fn prepare(&mut self, _: &Remote) -> Result<Preparation> {
+        let words = self.args.run.inputs.training_script(None);
+        if words.is_empty() || !self.args.algorithm.is_record_set() {
+            return Ok(Preparation::Node);
+        }
+        let count = self.topology.node_count();
+        Ok(Preparation::Scripts(Box::new(ScriptCommand {
+            count,
+            ..ScriptCommand::new(words, self.args.json)
+        })))
+    }
+
+    fn find_run(&mut self, sessions: &[Arc<Session>], _: Time, _: &Remote) -> Result<Found> {
+        // Scripts that differ in their first training are an error, which the run's plan names.
+        let is_later = std::mem::replace(&mut self.has_trained, true);
+        Ok(if is_later { scripts::find_run(&self.args, sessions) } else { Found::Run })
+    }
+
+    fn run_node(&mut self, sessions: &[Arc<Session>], remote: &Remote) -> Result<u8> {
+        let (args, topology) = (&self.args, &self.topology);
+        if !args.algorithm.is_record_set() {
+            baselines::run(args, topology, remote)
+        } else if sessions.is_empty() {
+            train(args, topology, remote)
+        } else {
+            scripts::run(args, topology, sessions, remote)
+        }
+    }
+}
+
+/// Runs nodes that compute by themselves. Returns the exit code.
+fn train(args: &LocalArgs, topology: &Topology, remote: &Remote) -> Result<u8> {
     let identities: Vec<Identity> =
-        (0..topology.node_count()).map(|index| identity(args.run.seed, index)).collect();
+        (0..topology.node_count()).map(|index| identity(args.run.seed(), index)).collect();
     let founders = Founders::Members(identities.iter().map(Identity::node_id).collect());
-    let mut plan = LocalPlan::new(args, &topology, founders)?;
+    let mut plan = LocalPlan::new(args, topology, founders)?;
     let prepared = &mut plan.prepared;
     if args.baseline {
         prepared.manifest.time_limit_ms = prepared.manifest.time_limit_ms.div_ceil(2);
@@ -123,15 +170,15 @@ pub(crate) fn run(args: &LocalArgs) -> Result<u8> {
     prepared.set_baseline(&before);
     let LocalPlan { args, prepared, faults, .. } = &plan;
     let only_probes = plan.cast().gradients.iter().all(|gradient| *gradient == Gradient::Probe);
-    announce(args, &topology, prepared, only_probes);
+    announce(args, topology, prepared, only_probes);
     let members = plan.members()?;
     let results = (!args.processes).then(|| Arc::new(Results::open(args, prepared)));
-    let runtime = runtime(&topology)?;
+    let runtime = runtime(topology)?;
     let run = |faults: &[Option<Fault>], results: Option<&Arc<Results>>| {
         let nodes = Cast { faults, ..plan.cast() };
         match args.processes {
-            true => crate::cli::train::local::processes::run(&nodes, &identities, prepared),
-            false => runtime.block_on(tasks(&nodes, &identities, members.clone(), results)),
+            true => crate::cli::train::local::processes::run(&nodes, &identities, prepared, remote),
+            false => runtime.block_on(tasks(&nodes, &identities, members.clone(), results, remote)),
         }
     };
     let baseline = match args.baseline {
@@ -152,7 +199,7 @@ pub(crate) fn run(args: &LocalArgs) -> Result<u8> {
     prepared.works()?;
     let seconds = started.elapsed().as_secs_f64();
     own_rows::tell_gains(&members, &mut lines);
-    let mut summary = Summary::new(args, &topology, seconds, lines);
+    let mut summary = Summary::new(args, topology, seconds, lines);
     summary.measure = Measure::new(&prepared.manifest.model);
     summary.slots_per_round = Some(prepared.manifest.subspace.slots_per_round)
         .filter(|_| prepared.manifest.sparse.is_none() && !prepared.manifest.is_black_box());
@@ -314,6 +361,7 @@ async fn tasks(
     identities: &[Identity],
     prepared: Vec<Prepared>,
     results: Option<&Arc<Results>>,
+    remote: &Remote,
 ) -> Result<Vec<NodeSummary>> {
     let &Cast { args, topology, faults, .. } = cast;
     let nodes = identities.len();
@@ -344,11 +392,9 @@ async fn tasks(
         let identity = Identity::from_seed(*identity.seed());
         // The others are known once they listen.
         let neighbors = Peering::Only(BTreeMap::new());
-        let timeout_s = if sessions.is_empty() {
-            Some(args.timeout_s(prepared.expected_s(nodes)))
-        } else {
-            args.timeout
-        };
+        // The supervisor keeps `--timeout`. Without it, a run of known length still has a limit.
+        let has_default_limit = sessions.is_empty() && args.timeout.is_none();
+        let timeout_s = has_default_limit.then(|| args.timeout_s(prepared.expected_s(nodes)));
         let setup = Setup {
             on_model: on_model.take_if(|_| is_first_honest),
             timeout: timeout_s.map(Duration::from_secs_f64),
@@ -358,6 +404,7 @@ async fn tasks(
                 ..Lab::new(&prepared, lab.colluders.clone())
             }),
             follows_history: is_first_honest,
+            wait: Some(remote.wait.clone()),
             gradient_s: Some(round_s(&prepared.spec, prepared.measuring_s, nodes))
                 .filter(|_| sessions.is_empty()),
             history_files: match is_first_honest {
@@ -397,7 +444,7 @@ async fn tasks(
         .then(|| AbortOnDrop::spawn(scripts::end_with(sessions, honest.clone(), handles.clone())));
     let lies = faults.iter().any(Option::is_some);
     let ender = lies.then(|| AbortOnDrop::spawn(end_together(honest, handles)));
-    let outcomes = run_nodes(daemons, all, &args.show, page).await?;
+    let outcomes = run_nodes(daemons, all, &args.show, page, remote).await?;
     drop((watcher, ender));
     was_written.try_iter().collect::<Result<()>>()?;
     let lines = outcomes.into_iter().map(|outcome| outcome.status_report.line).enumerate();

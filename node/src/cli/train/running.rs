@@ -2,18 +2,18 @@
 
 use std::collections::BTreeMap;
 use std::future::Future;
-use std::io::Write;
 
 use anyhow::{Context, Result};
+use rumormill_supervisor::Stop;
 use tokio::net::TcpListener;
 use tokio::task::{AbortHandle, JoinSet};
 
-use crate::cli::common::signal::{interrupt, signal};
 use crate::cli::train::options::ShowArgs;
 use crate::daemon::Daemon;
 use crate::daemon::report::api::Handle;
 use crate::daemon::report::page;
 use crate::daemon::setup::NodeEnd;
+use crate::driver::Remote;
 
 /// A task that is aborted when this value is dropped.
 pub(crate) struct AbortOnDrop(AbortHandle);
@@ -38,33 +38,30 @@ pub(crate) async fn run_nodes(
     handles: Vec<Handle>,
     show: &ShowArgs,
     page: Option<TcpListener>,
+    remote: &Remote,
 ) -> Result<Vec<NodeEnd>> {
     let _page = page.map(|listener| {
         AbortOnDrop::spawn(page::serve(listener, handles.clone(), show.page.is_some()))
     });
     let screen = show.screen(handles.clone())?;
     let nodes = daemons.into_iter().map(|daemon| async { Ok(daemon.run().await?) });
-    let outcomes = run_together(nodes, move || handles.iter().for_each(Handle::stop)).await?;
+    let _attended = AbortOnDrop::spawn(remote.clone().attend(handles.clone()));
+    let stop = move |why| handles.iter().for_each(|handle| handle.stop_for(why));
+    let outcomes = run_together(nodes, stop, remote).await?;
     if let Some(screen) = screen {
         screen.await.context("the view failed")??;
     }
     Ok(outcomes)
 }
 
-/// Runs nodes together, each as a task. The first signal stops them cleanly, the second at once. If one fails, all end.
+/// Runs nodes together, each as a task. `stop` is called if the supervisor wants them to end. If one fails, all end.
 pub(crate) async fn run_together<T: Send + 'static>(
     nodes: impl Iterator<Item = impl Future<Output = Result<T>> + Send + 'static>,
-    stop: impl FnOnce() + Send + 'static,
+    stop: impl FnOnce(Stop) + Send + 'static,
+    remote: &Remote,
 ) -> Result<Vec<T>> {
-    let _stopper = AbortOnDrop::spawn(async {
-        signal().await;
-        // The terminal may be closed.
-        let _ = writeln!(std::io::stderr(), "stopping (a second signal stops at once)");
-        stop();
-        // Closing a terminal often sends its signal twice.
-        interrupt().await;
-        std::process::exit(130);
-    });
+    let stopped = remote.stopped()?;
+    let _stopper = AbortOnDrop::spawn(async { stop(stopped.await) });
     let mut running = JoinSet::new();
     for (index, node) in nodes.enumerate() {
         running.spawn(async move { (index, node.await) });

@@ -9,13 +9,16 @@ mod reach;
 mod revision;
 
 use std::path::PathBuf;
+use std::sync::Arc;
 use std::time::Duration;
 
-use anyhow::{Result, bail, ensure};
+use anyhow::{Context, Result, bail, ensure};
 use rumormill::base::keys::Keys;
+use rumormill::base::time::Time;
 use rumormill::data::shard::Shards;
 use rumormill::run::manifest::{Admission, Manifest, MethodKind};
 use rumormill::run::ruleset::Ruleset;
+use rumormill_supervisor::{Aftermath, Found, Outcome};
 
 use crate::cli::common::directory::{check_new_folder, directory_or_default};
 use crate::cli::model::models::with_earlier_model;
@@ -23,8 +26,8 @@ use crate::cli::runtime;
 use crate::cli::train::init::{InitArgs, admission, admitted, check_out, create};
 use crate::cli::train::invite::lifetime;
 use crate::cli::train::launch::Launch;
+use crate::cli::train::member::{Member, after_end, with_script};
 use crate::cli::train::options::Options;
-use crate::cli::train::scripts::Scripts;
 use crate::cli::train::share::contradiction::contradiction;
 use crate::cli::train::share::gather::Gathering;
 use crate::cli::train::share::invitation::{Invitation, exposure};
@@ -34,6 +37,8 @@ use crate::config::own_rows::FoundersRows;
 use crate::config::run_args::RunArgs;
 use crate::config::run_file::RunFile;
 use crate::console::refuse_if;
+use crate::driver::{Command, Preparation, Remote, ScriptCommand};
+use crate::script::Session;
 use crate::storage::identity::Identity;
 use crate::storage::run_key;
 pub(super) use reach::STRANGERS_LEARN;
@@ -94,19 +99,80 @@ pub(crate) fn run(args: &ShareArgs) -> Result<u8> {
         "--shards own keeps each member's rows on its machine; leave --with-data out",
     )?;
     let options = Options { borrows_relays: reach::public_relays(args)?, ..args.options.clone() };
-    let args = &ShareArgs { options, ..args.clone() };
-    let (old, code) = if args.run.exists() || args.train_on {
-        revision::go_on(args, &newest(args)?)?;
-        (Some(newest(args)?), None)
-    } else {
-        (None, args.with_code.then(|| code::Offer::new(args, None)?.share()).transpose()?)
-    };
-    if old.as_ref().is_some_and(super::is_over) {
-        return Ok(0);
+    let timeout = options.timeout;
+    let share = Share { args: ShareArgs { options, ..args.clone() }, code: None, member: None };
+    super::supervised::run(share, timeout, false)
+}
+
+struct Share {
+    args: ShareArgs,
+    /// The hash of a new run's project.
+    code: Option<String>,
+    /// A new run is made from the script's first weights, so this is `None` until its first step.
+    member: Option<Member>,
+}
+
+impl Share {
+    /// The member, in a new run if there is none yet. `None` if the user has stopped that.
+    fn member(
+        &mut self,
+        sessions: &[Arc<Session>],
+        remote: &Remote,
+    ) -> Result<Option<&mut Member>> {
+        if self.member.is_none() {
+            self.member = creator(&self.args, self.code.take(), sessions, remote)?;
+        }
+        Ok(self.member.as_mut())
     }
-    let run = old.as_ref().filter(|plan| !revision::is_fresh(plan)).map(|plan| &plan.file.run);
-    let script = args.settings.inputs.training_script(old.as_ref().map(|plan| &plan.file.run));
-    super::with_scripts(script, 1, args.options.json, run, |scripts| share(args, code, scripts))
+}
+
+impl Command for Share {
+    fn prepare(&mut self, _: &Remote) -> Result<Preparation> {
+        let args = &self.args;
+        let script =
+            |run| ScriptCommand::new(args.settings.inputs.training_script(run), args.options.json);
+        if args.run.exists() || args.train_on {
+            revision::go_on(args, &newest(args)?)?;
+            let plan = newest(args)?;
+            let script = script(Some(&plan.file.run));
+            // Flags that ask for another run are refused, also after this one's end.
+            checked_run_file(args)?;
+            if let Some(ended) = after_end(&plan, &script.words, args.options.stay) {
+                return Ok(ended);
+            }
+            if !revision::is_fresh(&plan) || script.words.is_empty() {
+                return Ok(with_script(&plan, script));
+            }
+            return Ok(Preparation::Scripts(Box::new(script)));
+        }
+        if args.with_code {
+            self.code = Some(code::Offer::new(args, None)?.share()?);
+        }
+        let script = script(None);
+        Ok(if script.words.is_empty() {
+            Preparation::Node
+        } else {
+            Preparation::Scripts(Box::new(script))
+        })
+    }
+
+    fn find_run(
+        &mut self,
+        sessions: &[Arc<Session>],
+        founders_wait: Time,
+        remote: &Remote,
+    ) -> Result<Found> {
+        let member = self.member(sessions, remote)?.context("no run was made")?;
+        member.find_run(&sessions[0], founders_wait)
+    }
+
+    fn run_node(&mut self, sessions: &[Arc<Session>], remote: &Remote) -> Result<u8> {
+        self.member(sessions, remote)?.map_or(Ok(0), |member| member.run_node(sessions, remote))
+    }
+
+    fn report(&mut self, _: Outcome, _: Option<&anyhow::Error>) -> Result<Aftermath> {
+        Ok(self.member.as_ref().map(Member::aftermath).unwrap_or_default())
+    }
 }
 
 /// The node of an existing run file, in the last run that has gone on from it.
@@ -114,19 +180,24 @@ fn newest(args: &ShareArgs) -> Result<Launch> {
     Launch::new(RunFile::read(&args.run)?, Some(args.run.clone()), &args.options)
 }
 
-/// `code` is the hash of a new run's project.
-fn share(args: &ShareArgs, code: Option<String>, scripts: &mut Scripts<'_>) -> Result<u8> {
-    let with_script =
-        || ShareArgs { settings: args.settings.with_session(&scripts.sessions), ..args.clone() };
+/// The creator's member. `code` is the hash of a new run's project.
+fn creator(
+    args: &ShareArgs,
+    code: Option<String>,
+    sessions: &[Arc<Session>],
+    remote: &Remote,
+) -> Result<Option<Member>> {
+    let with_session =
+        || ShareArgs { settings: args.settings.with_session(sessions), ..args.clone() };
     let (file, has_told) = match args.run.exists() {
-        true => (existing(&with_script())?, false),
-        false => match make_run(&with_script(), code)? {
+        true => (existing(&with_session())?, false),
+        false => match make_run(&with_session(), code, remote)? {
             Some(made) => made,
-            None => return Ok(0),
+            None => return Ok(None),
         },
     };
     let mut plan = Launch::new(file, Some(args.run.clone()), &args.options)?;
-    if let Some(session) = scripts.sessions.first().filter(|_| revision::is_fresh(&plan)) {
+    if let Some(session) = sessions.first().filter(|_| revision::is_fresh(&plan)) {
         revision::fit(&mut plan, &args.run, session)?;
         plan.is_new = true;
     }
@@ -158,11 +229,14 @@ fn share(args: &ShareArgs, code: Option<String>, scripts: &mut Scripts<'_>) -> R
         invitation.has_relay = !plan.file.node.part.relays.is_empty();
         invitation.teller(args, &plan.directory)
     });
-    let (options, teller) = (Options { stay, ..args.options.clone() }, teller.transpose()?);
-    super::trainings::run(plan, &options, teller, scripts)
+    let teller = teller.transpose()?;
+    let mut member = Member::new(plan, Options { stay, ..args.options.clone() });
+    member.on_started = teller;
+    Ok(Some(member))
 }
 
-pub(crate) fn existing(args: &ShareArgs) -> Result<RunFile> {
+/// The run file, if the flags do not contradict it.
+fn checked_run_file(args: &ShareArgs) -> Result<RunFile> {
     let file = RunFile::read(&args.run)?;
     // After --train-on, the flags are those of the last run.
     let last = newest(args).map(|plan| plan.file.run).ok().filter(|run| run.tickets_of.is_some());
@@ -182,6 +256,11 @@ pub(crate) fn existing(args: &ShareArgs) -> Result<RunFile> {
             args.run.display()
         );
     }
+    Ok(file)
+}
+
+pub(crate) fn existing(args: &ShareArgs) -> Result<RunFile> {
+    let file = checked_run_file(args)?;
     if !args.train_on && !newest(args).is_ok_and(|plan| revision::is_fresh(&plan)) {
         say!("{} exists, so its run goes on", args.run.display());
     }
@@ -189,7 +268,11 @@ pub(crate) fn existing(args: &ShareArgs) -> Result<RunFile> {
 }
 
 /// Makes a new run. Also returns whether its ticket was printed on the way. `None` if the user has stopped it.
-fn make_run(args: &ShareArgs, code: Option<String>) -> Result<Option<(RunFile, bool)>> {
+fn make_run(
+    args: &ShareArgs,
+    code: Option<String>,
+    remote: &Remote,
+) -> Result<Option<(RunFile, bool)>> {
     let is_exposed = args.with_code || args.options.borrows_relays == Some(true);
     let admission =
         admitted(args.admission.or(is_exposed.then_some(Admission::Invited)), &args.settings);
@@ -215,7 +298,7 @@ fn make_run(args: &ShareArgs, code: Option<String>) -> Result<Option<(RunFile, b
     let gathers = init.run.has_own_files() && members > 1;
     if gathers {
         check_out(&init)?;
-        let Some(rows) = gather(args, &init, &key)? else {
+        let Some(rows) = gather(args, &init, &key, remote)? else {
             say!("stopped before all members were there; no run was made, and its ticket is void");
             return Ok(None);
         };
@@ -235,7 +318,12 @@ fn make_run(args: &ShareArgs, code: Option<String>) -> Result<Option<(RunFile, b
 }
 
 /// Prints the ticket of a run that is not made yet, and waits for the summaries of its founders' rows.
-fn gather(args: &ShareArgs, init: &InitArgs, key: &Identity) -> Result<Option<FoundersRows>> {
+fn gather(
+    args: &ShareArgs,
+    init: &InitArgs,
+    key: &Identity,
+    remote: &Remote,
+) -> Result<Option<FoundersRows>> {
     let rows = with_earlier_model(&init.run).own_rows()?;
     let (run, needs_ticket) =
         (Manifest::ticket_id_of(&key.node_id()), init.admission != Some(Admission::Open));
@@ -261,5 +349,5 @@ fn gather(args: &ShareArgs, init: &InitArgs, key: &Identity) -> Result<Option<Fo
     .teller(args, &directory)?;
     let gathering =
         Gathering { rows, members, key: key.node_id(), needs_ticket, friends: Default::default() };
-    runtime()?.block_on(gathering.wait(&directory, &args.options, teller))
+    runtime()?.block_on(gathering.wait(&directory, &args.options, teller, remote))
 }

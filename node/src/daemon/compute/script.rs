@@ -47,7 +47,9 @@ pub fn event_of(said: Said) -> ScriptEvent {
         Said::Agreed => ScriptEvent::Looks,
         Said::Progress(stated) => ScriptEvent::GoesOn(stated.into()),
         Said::Exits => ScriptEvent::Exits,
-        Said::Model(_) | Said::Opened | Said::Farewell(_) => ScriptEvent::NotDue,
+        Said::Model(_) | Said::Opened | Said::Waits { .. } | Said::Farewell(_) => {
+            ScriptEvent::NotDue
+        }
     }
 }
 
@@ -81,10 +83,21 @@ impl ScriptLink for Link {
                 };
                 info!("the run stands still, because {why}; your script trains on meanwhile");
             }
+            News::StartsAlone => warn!(
+                "your script trains alone, because the run gives it no round; its steps count when the other members are back"
+            ),
+            News::StartsAhead { steps, is_backup } => say!(
+                "note: your script goes on from {}, with {steps} steps that the run does not have yet",
+                if is_backup {
+                    "the weights that it has saved when it trained alone"
+                } else {
+                    "its own checkpoint"
+                }
+            ),
             News::GoesOn => info!("the run goes on, and your script takes part again"),
             News::SendsRest(steps) => info!(
                 "your script has ended before the run got its last {steps} steps, and has kept its own weights; the node sends these steps \
-                 now, for at most two minutes; Ctrl-C ends that"
+                 now; Ctrl-C ends that"
             ),
             News::LacksLength => warn!(
                 "the length of your script's loop cannot be read, so members may end at different times, and the model may forget the \

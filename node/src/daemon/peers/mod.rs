@@ -64,6 +64,8 @@ pub(crate) struct Peers {
     pub(crate) friends: friends::Friends,
     /// Whether the run's creator has gone on with another project.
     pub(super) is_superseded: bool,
+    /// The number of a later training, from 0, if a peer has shown the creator's run for that.
+    pub(super) later_training: Option<u32>,
     /// The nodes of whose refusal the user was told.
     told_refused: BTreeSet<NodeId>,
     offences: BTreeMap<NodeId, u32>,
@@ -113,6 +115,7 @@ impl Peers {
             door,
             friends: Default::default(),
             is_superseded: false,
+            later_training: None,
             told_refused: BTreeSet::new(),
             requests: BTreeMap::new(),
             links: BTreeMap::new(),

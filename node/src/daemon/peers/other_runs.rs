@@ -41,6 +41,9 @@ impl Peers {
             return;
         }
         if ours.key == theirs.key && ours.earlier_trainings != theirs.earlier_trainings {
+            if theirs.earlier_trainings > ours.earlier_trainings && theirs.is_next_of(ours) {
+                self.later_training = Some(theirs.earlier_trainings);
+            }
             // Its script is in another training. Each member moves on with its own script.
             return self.dismiss(peer);
         }

@@ -35,6 +35,8 @@ pub(crate) struct Attendance {
     process: u64,
     /// Whether the user was told of another machine with this node's key.
     has_warned: bool,
+    /// The members that were there at the end of a run of scripts, so that they have its model.
+    at_end: BTreeSet<NodeId>,
 }
 
 /// The processes that have used one identity.
@@ -64,6 +66,32 @@ impl Processes {
 }
 
 impl Attendance {
+    /// Notes who is there while a run of scripts is at its end.
+    pub(crate) fn note_end<'a>(
+        &mut self,
+        protocol: &Protocol,
+        neighbors: impl Iterator<Item = &'a NodeId>,
+    ) {
+        let state = protocol.state();
+        if !protocol.manifest().has_scripts()
+            || !(protocol.is_finished() || state.stage().is_paused())
+        {
+            return self.at_end.clear();
+        }
+        let present = state.roster().ids().filter(|(origin, _)| state.was_present(*origin));
+        self.at_end.extend(present.map(|(_, id)| *id).chain([protocol.id()]));
+        self.at_end.extend(neighbors);
+    }
+
+    /// The members that were away at that end. Before it, there are none.
+    pub(crate) fn lacking<'a>(
+        &'a self,
+        protocol: &'a Protocol,
+    ) -> impl Iterator<Item = &'a NodeId> {
+        let members = protocol.state().roster().ids().map(|(_, id)| id);
+        members.filter(|id| !self.at_end.is_empty() && !self.at_end.contains(id))
+    }
+
     pub(crate) fn new(process: u64) -> Attendance {
         Attendance { process, ..Attendance::default() }
     }

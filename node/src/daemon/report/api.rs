@@ -2,6 +2,7 @@
 
 use libp2p::Multiaddr;
 use rumormill::fault::Fault;
+use rumormill_supervisor::{ScriptOrder, Standing, Stop};
 use serde::{Deserialize, Serialize};
 use tokio::sync::{mpsc, oneshot, watch};
 
@@ -10,6 +11,7 @@ use crate::daemon::report::defense::Defense;
 use crate::daemon::report::members::Contribution;
 use crate::daemon::report::status_report::StatusReport;
 use crate::daemon::report::view::{RunView, StepCount};
+use crate::daemon::report::waiting::WaitLine;
 use crate::net::LinkStatus;
 
 /// What other tasks wait for. It is cheap, and stays readable while the node ends.
@@ -25,6 +27,8 @@ pub struct ProgressUpdate {
 
     /// The digest chain, once every round is certified.
     pub finished: Option<String>,
+    /// How the node stands, once it runs.
+    pub standing: Option<Standing>,
 }
 
 /// A handle to a running node.
@@ -41,6 +45,20 @@ impl Handle {
     pub fn stop(&self) {
         // If the channel is full, an earlier request is still waiting.
         let _ = self.stop.try_send(());
+    }
+
+    /// Asks the node to stop for this reason. After `--timeout`, it says what was missing.
+    pub(crate) fn stop_for(&self, reason: Stop) {
+        let commands = self.commands.clone();
+        match reason {
+            Stop::Signal => self.stop(),
+            Stop::TimeUp => drop(tokio::spawn(async move { commands.send(Call::TimeUp).await })),
+        }
+    }
+
+    /// Passes on an order for the node's script. A node that has ended needs none.
+    pub(crate) async fn order_script(&self, order: ScriptOrder) {
+        let _ = self.commands.send(Call::Script(order)).await;
     }
 
     /// The run, as the node sees it; `None` if the node has ended.
@@ -214,6 +232,9 @@ pub struct Status {
     pub addresses: Vec<String>,
     /// What the node waits for, if it waits.
     pub stalled: Option<String>,
+    /// What its command waits for, until when, and what follows.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub wait: Option<WaitLine>,
     /// Excluded members. Their records do not count.
     pub excluded: Vec<String>,
     /// The injected fault, if there is one.
@@ -227,6 +248,8 @@ pub struct Status {
 pub(crate) enum Call {
     Ask(Request, oneshot::Sender<Answer>),
     StatusReport(oneshot::Sender<StatusReport>),
+    Script(ScriptOrder),
+    TimeUp,
 }
 
 impl Status {
@@ -296,6 +319,9 @@ impl Status {
         }
         if let Some(reason) = &self.stalled {
             text += &format!("waits     {reason}\n");
+        }
+        if let Some(wait) = &self.wait {
+            text += &format!("command   {wait}\n");
         }
         for node in &self.excluded {
             text += &format!("excluded  {node}\n");

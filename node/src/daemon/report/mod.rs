@@ -18,5 +18,5 @@ pub mod summary;
 pub(crate) mod tensorboard;
 mod uncounted;
 pub mod view;
-mod waiting;
+pub mod waiting;
 mod worth;

@@ -10,6 +10,7 @@ use rumormill::data::listed;
 use rumormill::protocol::Protocol;
 use rumormill::run::manifest::Manifest;
 use rumormill::subspace::pace::Pace;
+use rumormill_supervisor::Standing;
 use tokio::sync::watch;
 use tracing::{debug, info};
 
@@ -20,6 +21,7 @@ use crate::daemon::report::history::History;
 use crate::daemon::report::members::deciding;
 use crate::daemon::report::speed::Speed;
 use crate::daemon::report::view::StepCount;
+use crate::daemon::report::waiting::ShownWait;
 use crate::daemon::sync::DiskResult;
 use crate::net::{Network, reach};
 use crate::storage::disk::Disk;
@@ -38,6 +40,9 @@ pub(crate) struct Reports {
     pub(super) told: Told,
     pub(super) progress: watch::Sender<ProgressUpdate>,
     pub(super) progressed: Instant,
+    /// What the next update tells the supervisor, and what that waits for.
+    pub(crate) standing: Option<Standing>,
+    pub(super) wait: Option<watch::Receiver<Option<ShownWait>>>,
     /// When a round was closed last.
     pub(super) moved: Instant,
     /// Sums of the members' weights and trust over the rounds closed here, and the number of these rounds.
@@ -67,6 +72,7 @@ impl Reports {
         history: Option<History>,
         gradient_s: Option<f64>,
         directory: Option<&Path>,
+        wait: Option<watch::Receiver<Option<ShownWait>>>,
     ) -> Reports {
         Reports {
             history,
@@ -75,6 +81,8 @@ impl Reports {
             told: Told::default(),
             progress,
             progressed: Instant::now(),
+            standing: None,
+            wait,
             moved: Instant::now(),
             weights: Vec::new(),
             trust: Vec::new(),
@@ -90,16 +98,9 @@ impl Reports {
         }
     }
 
-    pub(crate) fn report_progress(
-        &mut self,
-        protocol: &Protocol,
-        network: &Network,
-        disk: &mut Disk<DiskResult>,
-    ) {
-        if self.progressed.elapsed() < Duration::from_millis(100) {
-            return;
-        }
-        self.publish(protocol, network, disk);
+    /// Whether the progress is to be published again.
+    pub(crate) fn is_due(&self) -> bool {
+        self.progressed.elapsed() >= Duration::from_millis(100)
     }
 
     pub(crate) fn publish(
@@ -128,6 +129,7 @@ impl Reports {
             addresses: self.addresses.clone(),
 
             finished: protocol.is_finished().then(|| protocol.digest().to_string()),
+            standing: self.standing,
         };
         self.progress.send_replace(progress);
     }

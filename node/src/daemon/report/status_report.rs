@@ -103,6 +103,12 @@ impl Inspector<'_> {
             peers: links.clone().map(PeerId::to_string).collect(),
             addresses: self.reports.addresses.iter().map(Multiaddr::to_string).collect(),
             stalled: self.waits_for(),
+            wait: self
+                .reports
+                .wait
+                .as_ref()
+                .and_then(|wait| *wait.borrow())
+                .map(|wait| wait.line()),
             neighbors: links.filter_map(|peer| self.network.link(*peer)).collect(),
             bytes_sent_this_month: self.throttle.sent(),
             follows_until: self.throttle.follows_until(),

@@ -51,6 +51,9 @@ pub struct RunView {
     pub links: BTreeSet<(usize, usize)>,
     /// What the node waits for, if it waits.
     pub waits: Option<String>,
+    /// The wait of its command in a sentence, if the node waits and that has a limit.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub wait_limit: Option<String>,
     /// How many Byzantine members the run withstands now, in words.
     #[serde(default)]
     pub defense: String,
@@ -188,6 +191,7 @@ impl Inspector<'_> {
             let (here, other) = (here?, places.binary_search(&other).ok()?);
             Some((here.min(other), here.max(other)))
         });
+        let waits = self.waits_long_for();
         RunView {
             name: manifest.name.clone(),
             model: manifest.model.clone(),
@@ -208,7 +212,12 @@ impl Inspector<'_> {
             bytes_sent: counts.bytes_sent,
             links: links.collect(),
             members: members.collect(),
-            waits: self.waits_long_for(),
+            wait_limit: status
+                .wait
+                .as_ref()
+                .filter(|wait| waits.is_some() && wait.seconds_left.is_some())
+                .map(ToString::to_string),
+            waits,
             defense: format!("The run {}.", status.defense),
             is_finished: self.protocol.is_finished(),
         }

@@ -171,6 +171,11 @@ impl Fetch {
         self.pieces.progress().map(text).unwrap_or_default()
     }
 
+    /// The number of bytes that have arrived of the present file.
+    pub(crate) fn arrived(&self) -> u64 {
+        self.pieces.progress().map_or(0, |(held, _)| held as u64)
+    }
+
     /// Compares the files with what the voters have signed, and saves them in the data directory.
     ///
     /// # Errors

@@ -10,7 +10,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::cli::common::signal::signal;
 use crate::cli::train::join::{JoinArgs, TICKET_VARIABLE};
-use crate::cli::train::restart;
+use crate::cli::train::supervised;
 use crate::storage::file::write_secret;
 
 /// The pause after a failure doubles from the first to the second. A process that has lasted as long begins anew.
@@ -85,7 +85,7 @@ impl ServiceJob {
             .args(&self.arguments)
             .current_dir(&self.folder)
             .envs(&self.environment)
-            .env(restart::CRASHES, "0");
+            .env(supervised::CRASHES, "0");
         crate::cli::runtime()?.block_on(async {
             let (mut stop, mut pause) = (std::pin::pin!(signal()), PAUSE_MIN);
             loop {

@@ -2,7 +2,7 @@
 //! sends a summary of it.
 
 use std::path::Path;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use anyhow::{Context, Result, anyhow, bail, ensure};
 use rumormill::base::id::Height;
@@ -13,13 +13,14 @@ use rumormill::data::{excerpt, listed};
 use rumormill::model::objective::ModelSpec;
 use rumormill::protocol::message::{Misfit, Part, Request, Response};
 use rumormill::run::manifest::Manifest;
+use rumormill_supervisor::{DEADLINES, Step, duration};
 
 use super::{Destination, JoinArgs};
 use crate::cli::common::rows::{COPY, Unfit, unfit};
 use crate::cli::common::visit::Visit;
 use crate::cli::runtime;
 use crate::cli::train::r#continue::follow;
-use crate::cli::train::launch::{Launch, Superseded};
+use crate::cli::train::launch::Launch;
 use crate::cli::train::save::has_ended;
 use crate::cli::train::train_on;
 use crate::config::busy::busy;
@@ -30,8 +31,8 @@ use crate::config::node_settings::NodeSettings;
 use crate::config::run_file::RunFile;
 use crate::config::script::own_base;
 use crate::config::ticket::TicketLine;
-use crate::console::Unreachable;
 use crate::daemon::sync::download::{keep_data, path_of};
+use crate::driver::{Remote, Superseded};
 use crate::script::Session;
 use crate::storage::checkpoint::write_base;
 use crate::storage::file::write_atomically;
@@ -43,9 +44,6 @@ const BASE_LEN_MAX: u64 = 17 << 30;
 /// Time between two questions to a creator that waits for founders.
 const PAUSE: Duration = Duration::from_millis(500);
 
-/// How long a creator may take to make its run, once all founders are there.
-const MAKING_WAIT: Duration = Duration::from_secs(600);
-
 /// After this time without its answer, a friend is told.
 const SILENCE: Duration = Duration::from_secs(5);
 
@@ -54,13 +52,14 @@ pub(super) fn fetch(
     destination: &Destination,
     args: &JoinArgs,
     is_recent: &mut bool,
+    remote: &Remote,
 ) -> Result<Launch> {
     say!("asking the node that invites about its run…");
     let (inputs, has_data) = (&args.settings.inputs, args.settings.inputs.has("data"));
     let (manifest, base, data) = runtime()?.block_on(async {
         let mut visit = destination.visit()?;
-        let timeout = args.options.timeout.and_then(|seconds| Duration::try_from_secs_f64(seconds).ok());
-        let run = manifest(&mut visit, inputs, timeout, is_recent).await?;
+        let run = manifest(&mut visit, inputs, is_recent, remote).await?;
+        remote.reach(Step::Fetching);
         let found = run.ticket_id().short();
         if let Some(expected) = destination.ticket.as_ref().map(TicketLine::run).filter(|expected| *expected != found) {
             bail!("the node that invites takes part in run {found} now, but the ticket is for run {expected}: ask for a new ticket");
@@ -168,16 +167,13 @@ pub(super) fn base_of_script(
 async fn manifest(
     visit: &mut Visit,
     inputs: &Inputs,
-    timeout: Option<Duration>,
     is_recent: &mut bool,
+    remote: &Remote,
 ) -> Result<Manifest> {
-    let (mut summary, mut told, since) = (None, None, Instant::now());
+    let (mut summary, mut told) = (None, None);
     loop {
         let mut answer = match told {
-            Some(_) => {
-                ask_again(visit, timeout.map(|timeout| timeout.saturating_sub(since.elapsed())))
-                    .await?
-            }
+            Some(_) => ask_again(visit).await?,
             None => visit.ask(&Request::Manifest).await?,
         };
         if let Response::Gathering { outline: Some(outline), .. } = &answer {
@@ -212,7 +208,8 @@ async fn manifest(
                 return Ok(*manifest);
             }
             Response::Gathering { missing, .. } if told.replace(missing) != Some(missing) => {
-                visit.patience = MAKING_WAIT;
+                visit.patience = duration(DEADLINES.making);
+                remote.reach(Step::Founding);
                 match missing {
                     0 => say!("all members are there; the run is being made"),
                     _ => say!(
@@ -223,32 +220,21 @@ async fn manifest(
             Response::Gathering { .. } => {}
             _ => ensure!(told.is_some(), "the node that invites does not tell its run"),
         }
-        ensure!(
-            timeout.is_none_or(|timeout| since.elapsed() < timeout),
-            Unreachable("the run was not made in time; the same command waits for it again".into())
-        );
         tokio::time::sleep(PAUSE).await;
     }
 }
 
-/// Asks a creator that was waiting for founders. It does not answer while it makes its run, so only the time that is `left` ends the wait.
-async fn ask_again(visit: &mut Visit, left: Option<Duration>) -> Result<Response> {
-    let silence = async {
-        let mut late =
-            std::pin::pin!(tokio::time::sleep(left.unwrap_or(Duration::MAX).max(2 * PAUSE)));
-        if tokio::time::timeout(SILENCE, &mut late).await.is_err() {
-            say!(
-                "the run's creator does not answer: it is making the run, or it is gone; waiting for it"
-            );
-            late.await;
-        }
-    };
-    tokio::select! {
-        answer = visit.ask(&Request::Manifest) => answer,
-        () = silence => bail!(Unreachable(
-            "the run's creator is gone, or has not made its run in time; ask whether it still waits, and join again".into()
-        )),
+/// Asks a creator that was waiting for founders. It does not answer while it makes its run.
+async fn ask_again(visit: &mut Visit) -> Result<Response> {
+    let mut answer = std::pin::pin!(visit.ask(&Request::Manifest));
+    if let Ok(answer) = tokio::time::timeout(SILENCE, &mut answer).await {
+        return answer;
     }
+    say!(
+        "the run's creator does not answer: it is making the run, or it is gone; waiting for it for up to {}",
+        crate::console::span(DEADLINES.making.as_secs_f64())
+    );
+    answer.await
 }
 
 /// The summary of this machine's rows for a run with this outline. Both are JSON.

@@ -6,11 +6,13 @@ use std::thread::JoinHandle;
 use anyhow::Result;
 use rumormill::protocol::message::Request;
 use rumormill::protocol::stage::{Stage, StageReport};
+use rumormill_supervisor::Step;
 
 use super::{Destination, JoinArgs, TELLING_WAIT};
 use crate::cli::runtime;
 use crate::cli::train::launch::Launch;
 use crate::console::confirm;
+use crate::driver::Remote;
 use crate::script::tail::Tail;
 use crate::storage::file::{oldest, write_atomically};
 use crate::storage::identity::random_bytes;
@@ -28,6 +30,7 @@ pub(super) struct Stages {
     sends_lines: bool,
     /// The last lines of the project's programs.
     pub(super) tail: Tail,
+    remote: Remote,
 }
 
 fn number_of(plan: &Launch) -> u64 {
@@ -50,7 +53,12 @@ fn send(destination: &Destination, report: StageReport) -> Result<()> {
 }
 
 impl Stages {
-    pub(super) fn new(plan: &Launch, destination: &Destination, args: &JoinArgs) -> Stages {
+    pub(super) fn new(
+        plan: &Launch,
+        destination: &Destination,
+        args: &JoinArgs,
+        remote: &Remote,
+    ) -> Stages {
         let (run, ticket) = (&plan.file.run, destination.ticket.as_ref());
         let is_told = run.ruleset().stages
             && (run.has_scripts() || run.code.is_some())
@@ -69,6 +77,7 @@ impl Stages {
             teller: None,
             sends_lines: args.send_errors,
             tail: Tail::default(),
+            remote: remote.clone(),
         }
     }
 
@@ -85,6 +94,12 @@ impl Stages {
     /// Notes the next stage, and tells it in the background.
     pub(super) fn enter(&mut self, stage: Stage) {
         self.report.stage = stage;
+        self.remote.reach(match stage {
+            Stage::Fetching => Step::Fetching,
+            Stage::Deciding => Step::Asking,
+            Stage::Installing => Step::Installing,
+            _ => Step::Reading,
+        });
         let Some(destination) = &self.destination else { return };
         let (reports, _) = self.teller.get_or_insert_with(|| {
             let ((sender, reports), destination) = (mpsc::channel(), destination.clone());

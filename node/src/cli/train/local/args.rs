@@ -216,7 +216,7 @@ pub(crate) fn topology(args: &LocalArgs) -> Result<Topology> {
                 });
             refuse_if(nodes == 0, "--nodes is 0, at least one node is needed")?;
             let family = family(args);
-            match generate(family, nodes, Parameters::default(), args.run.seed) {
+            match generate(family, nodes, Parameters::default(), args.run.seed()) {
                 // There is no ring or grid of one or two nodes. A line is the small run that users mean.
                 Err(_) if nodes <= 2 => generate(Family::Line, nodes, Parameters::default(), 0)?,
                 graph => graph.with_context(|| format!("--family {family} --nodes {nodes}"))?,
@@ -273,7 +273,7 @@ pub(crate) fn config(args: &LocalArgs, gradients: &[Gradient], index: usize) -> 
         true => EdgeRate::PerSecond(1.0),
         false => EdgeRate::PerRound(args.exchanges_per_round),
     };
-    let mut seed = args.run.seed.to_le_bytes().to_vec();
+    let mut seed = args.run.seed().to_le_bytes().to_vec();
     seed.extend((index as u64).to_le_bytes());
     let gradient = gradients[index];
     let clock = match (args.gradient_rate, gradient) {

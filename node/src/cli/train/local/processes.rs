@@ -11,6 +11,7 @@ use crate::cli::train::running::run_together;
 use crate::config::prepared::Prepared;
 use crate::config::run_file::RunFile;
 use crate::daemon::report::summary::NodeSummary;
+use crate::driver::Remote;
 use crate::storage::checkpoint::write_base;
 use crate::storage::identity::Identity;
 
@@ -32,10 +33,11 @@ pub(crate) fn run(
     cast: &Cast<'_>,
     identities: &[Identity],
     prepared: &Prepared,
+    remote: &Remote,
 ) -> Result<Vec<NodeSummary>> {
     let folder = crate::system::private_temporary_folder("rumormill-local-")
         .context("cannot make a temporary folder; set TMPDIR")?;
-    spawn(cast, identities, prepared, folder.path())
+    spawn(cast, identities, prepared, folder.path(), remote)
 }
 
 fn spawn(
@@ -43,6 +45,7 @@ fn spawn(
     identities: &[Identity],
     prepared: &Prepared,
     folder: &std::path::Path,
+    remote: &Remote,
 ) -> Result<Vec<NodeSummary>> {
     let &Cast { args, topology, shares, gradients, faults } = cast;
     let mut node = args.run.node_settings();
@@ -145,9 +148,9 @@ fn spawn(
     // A child stops when its input is closed.
     let inputs: Vec<_> = children.0.iter_mut().map(|child| child.stdin.take()).collect();
     let results = async { tokio::task::spawn_blocking(|| results(children)).await? };
-    let stop = move || drop(inputs);
+    let stop = move |_| drop(inputs);
     let mut ended =
-        crate::cli::runtime()?.block_on(run_together(std::iter::once(results), stop))?;
+        crate::cli::runtime()?.block_on(run_together(std::iter::once(results), stop, remote))?;
     ended.pop().context("one task has one result")
 }
 

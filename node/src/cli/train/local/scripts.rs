@@ -1,42 +1,37 @@
 //! `local -- COMMAND`: a run in which each node has a training script.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
 use rumormill::run::manifest::Founders;
+use rumormill_supervisor::{DEADLINES, Found, duration};
 use rumormill_topology::Topology;
 
 use super::args::{LocalArgs, identity, runtime};
 use super::plan::LocalPlan;
 use super::report::Summary;
 use super::{Results, tasks};
-use crate::cli::train::Scripts;
 use crate::config::gradient::GradientChoice;
 use crate::config::method::statement;
 use crate::daemon::report::api::Handle;
+use crate::daemon::report::summary::NodeSummary;
 use crate::daemon::report::view::Measure;
+use crate::driver::Remote;
 use crate::script::Session;
 use crate::storage::identity::Identity;
 
-/// Maximum time for the nodes to certify the same rounds, after the last script has ended.
-const SETTLE_WAIT: Duration = Duration::from_secs(10);
-
-/// Makes a run of each training of these scripts. Returns the last exit code.
-pub(super) fn run(args: &LocalArgs, topology: &Topology, scripts: &mut Scripts<'_>) -> Result<u8> {
-    let mut code = run_training(args, topology, &scripts.sessions)?;
-    while scripts.go_on()? {
-        let sessions = &scripts.sessions;
-        let Err(reason) = check_alike(args, sessions) else {
-            code = run_training(args, topology, sessions)?;
-            continue;
-        };
-        let waiting = || sessions.iter().filter(|session| !session.has_last_model());
-        let number = waiting().map(|session| session.training + 1).max().unwrap_or(1);
-        say!("warning: each script has its training {number} alone: {reason:#}");
-        waiting().for_each(|session| session.dismiss());
+/// A later training gets a run if all scripts begin it alike. Otherwise each one has it alone.
+pub(super) fn find_run(args: &LocalArgs, sessions: &[Arc<Session>]) -> Found {
+    let Err(reason) = check_alike(args, sessions) else { return Found::Run };
+    let waiting = || sessions.iter().filter(|session| !session.has_last_model());
+    let number = waiting().map(|session| session.training + 1).max().unwrap_or(1);
+    say!("warning: each script has its training {number} alone: {reason:#}");
+    for session in waiting() {
+        session.dismiss();
     }
-    Ok(code)
+    Found::Alone
 }
 
 /// Checks that all scripts begin the same training, with one model.
@@ -54,9 +49,14 @@ fn check_alike(args: &LocalArgs, sessions: &[Arc<Session>]) -> Result<()> {
 }
 
 /// Runs the nodes of these scripts until the run ends, or all scripts have left it. Returns the exit code.
-fn run_training(args: &LocalArgs, topology: &Topology, sessions: &[Arc<Session>]) -> Result<u8> {
+pub(super) fn run(
+    args: &LocalArgs,
+    topology: &Topology,
+    sessions: &[Arc<Session>],
+    remote: &Remote,
+) -> Result<u8> {
     let identities =
-        Vec::from_iter((0..sessions.len()).map(|index| identity(args.run.seed, index)));
+        Vec::from_iter((0..sessions.len()).map(|index| identity(args.run.seed(), index)));
     let founders = Founders::Members(identities.iter().map(Identity::node_id).collect());
     let plan = LocalPlan::of_scripts(args, topology, founders, sessions)?;
     let LocalPlan { args, prepared, .. } = &plan;
@@ -76,12 +76,17 @@ fn run_training(args: &LocalArgs, topology: &Topology, sessions: &[Arc<Session>]
         ),
     }
     let started = Instant::now();
-    let mut lines =
-        runtime(topology)?.block_on(tasks(&plan.cast(), &identities, members, Some(&results)))?;
+    let mut lines = runtime(topology)?.block_on(tasks(
+        &plan.cast(),
+        &identities,
+        members,
+        Some(&results),
+        remote,
+    ))?;
     if let Some(failure) = sessions.iter().find_map(|session| session.failure()) {
         anyhow::bail!(failure);
     }
-    if sessions[0].has_next() {
+    if sessions[0].has_next() && !disagree(&lines) {
         return Ok(0);
     }
     if sessions.iter().all(|session| session.has_last_model()) {
@@ -102,6 +107,13 @@ fn run_training(args: &LocalArgs, topology: &Topology, sessions: &[Arc<Session>]
     Ok(summary.exit_code())
 }
 
+/// Whether two honest nodes have different models after the same round. One may have stopped a round before another.
+fn disagree(lines: &[NodeSummary]) -> bool {
+    let mut models = BTreeMap::new();
+    let mut honest = lines.iter().filter(|line| !line.faulty);
+    honest.any(|line| *models.entry(line.round).or_insert(&line.state_hash) != &line.state_hash)
+}
+
 /// Stops all nodes when all scripts have left or a session has failed, and the honest nodes have certified the same rounds.
 pub(super) async fn end_with(sessions: Vec<Arc<Session>>, honest: Vec<Handle>, all: Vec<Handle>) {
     let pause = || tokio::time::sleep(Duration::from_millis(50));
@@ -109,7 +121,7 @@ pub(super) async fn end_with(sessions: Vec<Arc<Session>>, honest: Vec<Handle>, a
     while !sessions.iter().all(|session| session.has_last_model()) && !has_failed() {
         pause().await;
     }
-    let due = Instant::now() + SETTLE_WAIT;
+    let due = Instant::now() + duration(DEADLINES.settling);
     while Instant::now() < due {
         let mut rounds = Vec::new();
         for handle in &honest {
@@ -121,4 +133,21 @@ pub(super) async fn end_with(sessions: Vec<Arc<Session>>, honest: Vec<Handle>, a
         pause().await;
     }
     all.iter().for_each(Handle::stop);
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_honest_nodes_at_the_same_round_can_disagree() {
+        let line = |round, hash: &str, faulty| NodeSummary {
+            round,
+            state_hash: Some(hash.into()),
+            faulty,
+            ..NodeSummary::default()
+        };
+        assert!(disagree(&[line(7, "a", false), line(8, "c", false), line(7, "b", false)]));
+        assert!(!disagree(&[line(7, "a", false), line(8, "c", false), line(7, "b", true)]));
+    }
 }

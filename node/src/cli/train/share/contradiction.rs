@@ -134,7 +134,7 @@ fn in_manifest(args: &RunArgs, defaults: &RunArgs, run: &Manifest) -> Option<Dif
                 .map_or("no limit".into(), |all| all.to_string()),
         ),
         differs("seconds", args.seconds.filter(is_other_time), limit),
-        differs("seed", (args.seed != defaults.seed).then_some(args.seed), run.seed),
+        differs("seed", args.seed, run.seed),
         differs("name", (args.name != defaults.name).then_some(&args.name), &run.name),
         differs(
             "shards",

@@ -13,19 +13,21 @@ use rumormill::data::founders::Founder;
 use rumormill::data::summary::Summary;
 use rumormill::protocol::message::{Request, Response};
 use rumormill::run::manifest::Manifest;
+use rumormill_supervisor::{Standing, Stop};
 use tokio::sync::{mpsc, watch};
 
 use crate::cli::common::directory::home;
-use crate::cli::common::signal::signal;
 use crate::cli::common::visit::REQUEST_LEN_MAX;
 use crate::cli::train::launch::OnStarted;
 use crate::cli::train::options::{Options, network_config};
+use crate::cli::train::running::AbortOnDrop;
 use crate::config::node_settings::Participation;
 use crate::config::own_rows::FoundersRows;
 use crate::console::Unreachable;
 use crate::daemon::peers::private_runs::{refusal, tell_refused};
 use crate::daemon::peers::tell_no_hole;
 use crate::daemon::report::api::{self, Answer, Call, Handle, ProgressUpdate};
+use crate::driver::Remote;
 use crate::net::{Network, NetworkConfig, NetworkEvent};
 use crate::storage::identity::{DirectoryLock, Identity, node_of};
 use crate::storage::running::Registration;
@@ -101,6 +103,7 @@ impl Gathering {
         directory: &Path,
         options: &Options,
         on_started: OnStarted,
+        remote: &Remote,
     ) -> Result<Option<FoundersRows>> {
         let _lock = DirectoryLock::acquire(directory)?;
         let mut part = Participation::default();
@@ -115,12 +118,12 @@ impl Gathering {
         let handle = Handle { stop, commands, progress: watcher };
         let _socket = crate::daemon::report::control::Socket::open(directory, handle.clone()).ok();
         let _listed = home().ok().and_then(|home| Registration::new(&home, directory).ok());
+        let mut stopped = std::pin::pin!(remote.stopped()?);
+        progress.send_modify(|progress| {
+            progress.standing = Some(Standing { awaits_founders: true, ..Standing::default() });
+        });
+        let _attended = AbortOnDrop::spawn(remote.clone().attend(vec![handle.clone()]));
         on_started(handle.clone());
-        let timeout = options.timeout.and_then(|seconds| Duration::try_from_secs_f64(seconds).ok());
-        let (mut stopped, mut late) = (
-            std::pin::pin!(signal()),
-            std::pin::pin!(tokio::time::sleep(timeout.unwrap_or(Duration::MAX))),
-        );
         let mut ticks = tokio::time::interval(Duration::from_millis(200));
         // The last friend is to hear that its summary has come, and the user that a stop has.
         let (mut is_stopped, mut was_complete) = (false, false);
@@ -153,8 +156,10 @@ impl Gathering {
                         break;
                     }
                 }
-                () = &mut stopped, if !is_stopped => is_stopped = true,
-                () = &mut late => bail!(Unreachable(format!("members that have not come in time: {}; --members sets their number", self.missing()))),
+                stop = &mut stopped, if !is_stopped => match stop {
+                    Stop::Signal => is_stopped = true,
+                    Stop::TimeUp => bail!(Unreachable(format!("members that have not come in time: {}; --members sets their number", self.missing()))),
+                },
             }
         }
         network.close(Duration::from_secs(1)).await;

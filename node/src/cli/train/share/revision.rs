@@ -12,7 +12,8 @@ use super::ShareArgs;
 use super::code::Offer;
 use crate::cli::common::project::held;
 use crate::cli::train::launch::Launch;
-use crate::cli::train::{restart, train_on};
+use crate::cli::train::supervised::is_in_background;
+use crate::cli::train::train_on;
 use crate::config::busy::busy;
 use crate::config::run_file::RunFile;
 use crate::config::script::{check_sizes, next_manifest};
@@ -39,7 +40,7 @@ pub(super) fn go_on(args: &ShareArgs, plan: &Launch) -> Result<()> {
     let is_wanted = match () {
         // Friends keep the code that they have.
         () if args.train_on => args.with_code || is_exposed,
-        () if differences.is_empty() || !is_possible || restart::is_wanted() => false,
+        () if differences.is_empty() || !is_possible || is_in_background() => false,
         () => {
             say!("{}", differences.join("\n"));
             let question =
@@ -62,7 +63,7 @@ pub(super) fn go_on(args: &ShareArgs, plan: &Launch) -> Result<()> {
         );
     }
     if let Err(true) = changed {
-        let is_shown = is_possible && !args.train_on && !restart::is_wanted();
+        let is_shown = is_possible && !args.train_on && !is_in_background();
         say!(
             "warning: friends get the project as it was when it was shared; `--train-on --with-code` shares it anew{}",
             if is_shown { String::new() } else { format!(". {}", differences[0]) }

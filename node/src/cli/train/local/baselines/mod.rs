@@ -24,6 +24,7 @@ use crate::cli::train::running::{AbortOnDrop, run_together};
 use crate::config::prepared::cores;
 use crate::daemon::baselines::{NodeLoss, VectorDaemon, VectorEnd, VectorProgress};
 use crate::daemon::report::summary::NodeSummary;
+use crate::driver::Remote;
 use crate::net::NetworkConfig;
 use crate::storage::export;
 use crate::storage::file::write_atomically;
@@ -34,15 +35,15 @@ use plan::VectorPlan;
 const TRACE_SAMPLES: f64 = 60.0;
 
 /// Runs the command. The exit code is 0 if all nodes finished in time with finite parameters.
-pub(crate) fn run(args: &LocalArgs, topology: &Topology) -> Result<u8> {
+pub(crate) fn run(args: &LocalArgs, topology: &Topology, remote: &Remote) -> Result<u8> {
     let identities: Vec<Identity> =
-        (0..topology.node_count()).map(|index| identity(args.run.seed, index)).collect();
+        (0..topology.node_count()).map(|index| identity(args.run.seed(), index)).collect();
     let cores = cores();
     let plan = VectorPlan::new(args, topology, &identities, cores)?;
     plan.announce(topology);
     let started = Instant::now();
     let runtime = runtime(topology)?;
-    let (outcomes, trace) = runtime.block_on(tasks(args, topology, identities, &plan))?;
+    let (outcomes, trace) = runtime.block_on(tasks(args, topology, identities, &plan, remote))?;
     let seconds = started.elapsed().as_secs_f64();
     let x: Vec<&[f64]> = outcomes.iter().map(|outcome| &outcome.x[..]).collect();
     let losses = train_losses(&plan.objective, &plan.all_rows(), &x);
@@ -91,6 +92,7 @@ async fn tasks(
     topology: &Topology,
     identities: Vec<Identity>,
     plan: &VectorPlan,
+    remote: &Remote,
 ) -> Result<(Vec<VectorEnd>, Option<String>)> {
     let ids: Vec<_> = identities.iter().map(Identity::node_id).collect();
     let timeout = Duration::from_secs_f64(args.timeout_s(args.run.seconds.unwrap_or(0.0)));
@@ -124,13 +126,13 @@ async fn tasks(
         tokio::spawn(trace(progress, objective, all, plan.duration))
     });
     let nodes = daemons.into_iter().map(|daemon| async { Ok(daemon.run().await) });
-    let outcomes = run_together(nodes, move || {
+    let stop = move |_| {
         // A failed request only means that the node is already stopping.
         for stop in &stops {
             let _ = stop.try_send(());
         }
-    });
-    let outcomes = outcomes.await?;
+    };
+    let outcomes = run_together(nodes, stop, remote).await?;
     drop(bar);
     let trace = match tracer {
         Some(tracer) => Some(tracer.await.context("the trace failed")?),

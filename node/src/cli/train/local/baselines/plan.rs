@@ -76,7 +76,7 @@ impl VectorPlan {
         let dataset = Arc::new(args.run.load()?);
         let objective = Arc::new(TableModel::new(&args.run.spec()?, Arc::clone(&dataset))?);
         let start: Vec<f64> =
-            objective.base(args.run.seed).iter().map(|&value| f64::from(value)).collect();
+            objective.base(args.run.seed()).iter().map(|&value| f64::from(value)).collect();
         let mut notes = Vec::new();
         let nodes = topology.node_count();
         let full = args.algorithm.is_dadao();
@@ -94,7 +94,7 @@ impl VectorPlan {
             held => held,
         };
         let shards: Vec<Arc<Vec<u32>>> = held
-            .split(&dataset.train.labels, nodes, args.run.seed)
+            .split(&dataset.train.labels, nodes, args.run.seed())
             .context("cannot cut the training rows into shards")?
             .into_iter()
             .map(Arc::new)
@@ -116,7 +116,7 @@ impl VectorPlan {
             precision: args.vector.precision,
             start,
             run: RunId([0; 32]),
-            seed: args.run.seed,
+            seed: args.run.seed(),
             notes,
         };
         plan.unit = match args.vector.unit_ms {
