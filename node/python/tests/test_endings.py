@@ -6,6 +6,7 @@ from pathlib import Path
 
 import pytest
 from friends import OWN_LOOP, until
+from rates import usually
 from safetensors.torch import load_file
 
 TRAIN = "-- python train.py"
@@ -74,16 +75,11 @@ def test_a_night_alone_outlasts_a_restart_and_reaches_the_run(person, saves):
     assert steps_of(join)[0][1] >= reached - 21
     until(lambda: "waiting for your script" in ben.run("status --data-dir node"))
 
-    share_again()
+    share = share_again()
     join.line("your script takes part again")
-
-    def counted():
-        return next(
-            own["steps"] for own in json.loads(ben.run("peers --json --data-dir node"))["members"] if own["is_here"]
-        )
-
-    # Most steps of the night count, beside those of this start.
-    until(lambda: counted() >= connected + 100 + len(steps_of(join)), join.said)
+    train_for(share, 100)
+    # The creator's weights have most steps of the night, beside those of the friend's second start.
+    usually(steps_of(share)[-1][1] >= connected + 100 + len(steps_of(join)))
 
 
 @pytest.mark.slow
