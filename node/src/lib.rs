@@ -13,9 +13,13 @@ pub mod cli;
 pub mod config;
 pub mod daemon;
 pub mod driver;
+mod jobs;
+mod member;
 pub mod net;
 pub mod program;
 pub mod project;
 pub mod script;
 pub mod storage;
 mod system;
+
+pub use jobs::local::plan::LocalPlan;

@@ -5,6 +5,7 @@ use rumormill::base::keys::Keys;
 use rumormill::base::sample::KeyedRng;
 use rumormill::base::time::Time;
 use rumormill::model::objective::SCRIPT;
+use rumormill::model::params::State;
 use rumormill::protocol::Config;
 use rumormill::run::attendance::MemberAttendance;
 use rumormill::run::manifest::{DataMode, HARDENED_VERSION, Manifest, REFERENCES_VERSION};
@@ -12,7 +13,7 @@ use rumormill::sparse::fit::Fit;
 use rumormill::sparse::judge::COMPARED_MIN;
 use rumormill::sparse::settings::Sparse;
 
-use crate::clusters::{BUFFERS, Clusters, Size};
+use crate::clusters::{Clusters, Size};
 use crate::link::LinkModel;
 use crate::network::{Action, RUN_KEY, Simulation, founders};
 use crate::presence::Presence;
@@ -107,23 +108,23 @@ pub struct Compared {
     pub below: f64,
 }
 
-fn pick<T: Copy>(rng: &mut KeyedRng, all: &[T]) -> T {
+pub(crate) fn pick<T: Copy>(rng: &mut KeyedRng, all: &[T]) -> T {
     all[rng.index(all.len() as u32) as usize]
 }
 
 /// The run of scripts that `share` would make.
-fn manifest_of(
+pub(crate) fn manifest_of(
     seed: u64,
-    task: &Clusters,
+    base: &State,
     steps: u64,
     first: impl Iterator<Item = usize>,
     fit: Fit,
 ) -> Manifest {
     let sparse = Sparse {
-        buffers: BUFFERS as u32,
+        buffers: base.layout().buffers().len() as u32,
         fit,
         overlap: true,
-        ..Sparse::new(task.base.layout().sizes(), steps, false)
+        ..Sparse::new(base.layout().sizes(), steps, false)
     };
     let manifest = Manifest {
         seed,
@@ -162,7 +163,7 @@ impl Evening {
         rng.shuffle(&mut conducts[usize::from(!do_all_vote || members < COMPARED_MIN)..]);
         let (task, first) =
             (Clusters::new(seed, Size::SMALL), 0..if do_all_vote { members } else { 1 });
-        let mut manifest = manifest_of(seed, &task, STEPS, first, given.fit);
+        let mut manifest = manifest_of(seed, &task.base, STEPS, first, given.fit);
         let (group, overlap) =
             (pick(rng, &[None, Some(4), Some(32)]), !given.no_overlap && !given.no_references);
         let orthogonalize = given.orthogonalize;

@@ -5,6 +5,7 @@
 //!   [`bookkeeper`] without a model.
 //! - [`soak`] draws troubles from a seed, and checks agreement. [`evening`] draws friends who pause, err or lie, and measures learning.
 //!   [`evening::honest`] checks that joining costs an honest friend nothing.
+//! - The tests of `commands` give each member a supervisor, strike its waits with troubles, and check that no work is lost.
 //! - [`black_box`] has members minimize a game, a pendulum or a slope.
 //!
 //! Of the workspace, this crate needs only the core. So the tests of the protocol's rules run without a build of the daemon.
@@ -14,6 +15,8 @@ pub mod bookkeeper;
 #[cfg(test)]
 mod bowl;
 pub mod clusters;
+#[cfg(test)]
+mod commands;
 pub mod evening;
 pub mod link;
 pub mod network;

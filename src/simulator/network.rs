@@ -75,6 +75,8 @@ pub trait Trainer {
     }
     /// Resets a node to its base model.
     fn reset(&mut self, node: usize);
+    /// Lets a node's trainer see what its log has restored, before any round.
+    fn restored(&mut self, _node: usize, _protocol: &Protocol) {}
     /// Keeps the model after `certified` heights: the node's model minus the changes in `taken_back`.
     fn keep(&mut self, _certified: Height, _node: usize, _taken_back: &[Change]) {}
     /// Makes the model after `certified` heights the node's base model. Returns `false` if models are not kept; then
@@ -303,6 +305,7 @@ impl<T: Trainer> Simulation<T> {
                 .restore(entry.clone(), following, &load, &mut outputs)
                 .expect("a log made by the simulation");
         }
+        self.trainer.restored(node, &protocol);
         host.protocol = Some(protocol);
         self.perform(node, outputs);
         self.handle(node, Input::Wake);

@@ -29,14 +29,18 @@ pub(crate) struct Running {
     has_met_neighbor: bool,
 }
 
+/// Whether the command waits for the founders. It no longer does if its script has begun to train alone.
+fn awaits_founders(standing: &Standing) -> bool {
+    standing.awaits_founders && standing.script <= ScriptPhase::Starting
+}
+
 impl Running {
     pub(crate) fn note(&mut self, standing: Standing, now: Time) {
         let before = self.standing.replace(standing);
         let has_changed =
             |part: fn(&Standing) -> u64| before.as_ref().map(part) != Some(part(&standing));
-        if has_changed(|standing| standing.script as u64)
-            || before.is_some_and(|before| before.awaits_founders)
-        {
+        let has_awaited_founders = before.is_some_and(|before| awaits_founders(&before));
+        if has_changed(|standing| standing.script as u64) || has_awaited_founders {
             self.phase_since = now;
         }
         if has_changed(|standing| standing.certified) {
@@ -45,7 +49,7 @@ impl Running {
         if has_changed(|standing| standing.fetched) {
             self.fetched_at = now;
         }
-        if before.is_none_or(|before| before.has_voters || before.awaits_founders) {
+        if before.is_none_or(|before| before.has_voters) || has_awaited_founders {
             self.voters_seen_at = now;
         }
         self.has_met_neighbor |= standing.has_neighbor;
@@ -61,9 +65,7 @@ impl Running {
             return Wait { on: Awaited::Handover, until, then: Then::End };
         }
         match standing.script {
-            ScriptPhase::None | ScriptPhase::Starting if standing.awaits_founders => {
-                Wait::endless(Awaited::Founders)
-            }
+            _ if awaits_founders(&standing) => Wait::endless(Awaited::Founders),
             ScriptPhase::None if standing.is_staying => Wait::endless(Awaited::LateMembers),
             ScriptPhase::None => Wait::endless(Awaited::RunEnd),
             ScriptPhase::Training => Wait::endless(Awaited::Script),

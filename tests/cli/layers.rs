@@ -17,7 +17,7 @@ fn layers(heading: &str, prefix: &str) -> Vec<String> {
 }
 
 /// The Rust files at a path or below it.
-fn sources(path: &Path) -> Vec<PathBuf> {
+pub(super) fn sources(path: &Path) -> Vec<PathBuf> {
     match std::fs::read_dir(path) {
         Ok(entries) => entries.flat_map(|entry| sources(&entry.unwrap().path())).collect(),
         Err(_) => Vec::from_iter((path.extension() == Some("rs".as_ref())).then(|| path.into())),

@@ -2,6 +2,7 @@
 
 pub(crate) mod background;
 pub(crate) mod baselines;
+pub(crate) mod cycles;
 pub(crate) mod defaults;
 pub(crate) mod layers;
 pub(crate) mod local;

@@ -1,11 +1,13 @@
 """Plays evenings of honest friends with real processes, sockets and PyTorch, and checks that joining has cost nobody.
 
-A seed draws 2 to 5 members, their speeds, evaluations, late joins and accidents, and the links (draw.py). check.py says
-what must hold. Steps are mostly sleep, so several evenings run at once. Exits with 1 if too few pass.
+A seed draws 2 to 5 members, their speeds, data, evaluations, checkpoints, late joins and accidents, and the links
+(draw.py). check.py says what must hold. Steps are mostly sleep, so several evenings run at once. Exits with 1 if too
+few pass, or if any command does not end or loses work.
 """
 
 import argparse
 import collections
+import os
 import shutil
 import signal
 import sys
@@ -17,8 +19,8 @@ from pathlib import Path
 
 import torch
 from check import Outcome, faults_of_the_run
-from draw import draw
-from play import play
+from draw import Evening, draw
+from play import Seen, play
 
 # Scripts need seconds of CPU time to load PyTorch. So evenings start this number of seconds apart, per member.
 STAGGER_S = 7
@@ -37,8 +39,15 @@ if not args.program.is_file():
     parser.error(f"there is no file {args.program}; name the program that `cargo build` has made")
 top, stop, starting = Path(tempfile.mkdtemp(prefix="evenings-")), threading.Event(), threading.Lock()
 torch.set_num_threads(1)
+# The checks share PyTorch's one generator, and must not slow down the evenings that still run.
+checker = ThreadPoolExecutor(1, initializer=os.nice, initargs=[19])
 # A shell's background job ignores Ctrl-C, and the members would inherit that.
 signal.signal(signal.SIGINT, signal.default_int_handler)
+
+
+def check(evening: Evening, seen: list[Seen]) -> tuple[list[Outcome], list[str]]:
+    outcomes = [Outcome(evening, seen, number, args.program.resolve()) for number in range(len(seen))]
+    return outcomes, [fault for own in outcomes for fault in own.faults()] + list(faults_of_the_run(seen))
 
 
 def faults_of(seed: int) -> list[str]:
@@ -48,8 +57,7 @@ def faults_of(seed: int) -> list[str]:
     threading.Timer(STAGGER_S * len(evening.members), starting.release).start()
     try:
         seen = play(evening, args.program.resolve(), folder, stop)
-        outcomes = [Outcome(evening, seen, number) for number in range(len(seen))]
-        faults = [fault for own in outcomes for fault in own.faults()] + list(faults_of_the_run(seen))
+        outcomes, faults = checker.submit(check, evening, seen).result()
     except TimeoutError as error:
         outcomes, faults = [], [f"start: {error}"]
     lines = [f"{seed} {'FAILS' if faults else 'passes'}: {evening}", "; ".join(map(str, outcomes)), *faults]
@@ -72,4 +80,4 @@ if kinds:
     print(f"evenings with faults: {', '.join(f'{kind} {count}' for kind, count in kinds.items())}; logs are in {top}")
 else:
     shutil.rmtree(top)
-sys.exit(results.count([]) < (args.at_least or len(results)))
+sys.exit(results.count([]) < (args.at_least or len(results)) or bool(kinds.keys() & {"start", "end", "lost"}))

@@ -4,64 +4,79 @@ import functools
 import json
 import re
 import statistics
-import threading
 from collections.abc import Iterator
+from pathlib import Path
 from typing import Any
 
 import task
 import torch
 from draw import Evening
+from losses import Losses
 from play import Seen, read
 
 COUNTED_MIN, POINTS_BELOW_MAX, SLOWDOWN_MAX = 0.9, 1.0, 1.1
 # The rounds without steps that the start and the end need, per member.
 SPARE_ROUNDS = 20
 BLAME = re.compile(r".*(?:is left out \w|does not fit|suspected|is excluded).*")
-
-# The first weights come from the process's one generator.
-training = threading.Lock()
+# A script that starts again takes its first step within this number of seconds after it has loaded.
+RESTART_MAX_S = 30
 
 
 @functools.cache
-def alone(steps: int) -> float:
+def alone(steps: int, shift: int | None) -> float:
     """The script's accuracy without friends: the mean of three draws of minibatches, whose spread is about 0.2."""
-    with training:
-        models = [task.new_model() for _ in range(3)]
-    for seed, model in enumerate(models, 1 << 40):
-        task.train(model, steps, seed)
-    return statistics.mean(map(task.accuracy, models))
+
+    def accuracy(seed: int) -> float:
+        training = task.Training(task.new_model(), steps, seed, shift)
+        for step in range(steps):
+            training.backward(step)
+            training.optimizer.step()
+        return task.accuracy(training.model)
+
+    return statistics.mean(accuracy((1 << 40) + draw) for draw in range(3))
 
 
 class Outcome:
     """A member's figures."""
 
-    def __init__(self, evening: Evening, seen: list[Seen], number: int) -> None:
+    def __init__(self, evening: Evening, seen: list[Seen], number: int, program: Path) -> None:
         self.member, self.seen, self.name = evening.members[number], seen[number], f"m{number}"
         self.steps = self.seen.steps()
-        since, until = seen[0].asleep
+        self.losses = Losses(self.member, self.seen, program)
+        absences = [seen[0].asleep, seen[0].off, self.seen.off]
         alone_from = max((own["at"] for other in seen if other is not self.seen for own in other.steps()), default=0)
         is_connected = [
-            not (since < own["at"] < until or own["at"] > alone_from or own["is_finished"]) for own in self.steps
+            not (
+                any(since < own["at"] < until for since, until in absences)
+                or own["at"] > alone_from
+                or own["is_finished"]
+            )
+            for own in self.steps
         ]
         self.connected, self.counted = sum(is_connected), max(credited(own, self.name) for own in seen)
         self.below = self.slowdown = None
         if (kept := self.seen.folder / "model.pt").exists():
-            with training:
-                model = task.new_model()
+            model = task.new_model()
             model.load_state_dict(torch.load(kept))
-            self.below = alone(evening.steps) - task.accuracy(model)
-            # A script that was killed begins anew. Until its first step has ended, it waits for the start.
-            first, *others = self.steps[-self.steps[-1]["step"] :]
+            self.below = alone(evening.steps, self.member.shift) - task.accuracy(model)
+            # Only the last start of a script is timed. Until its first step has ended, it waits for the run.
+            first, *others = self.losses.starts[-1].steps
+            earlier_s = (first["step"] - 1) * self.member.step_s
             alone_s = sum(own["own_s"] for own in others) + (evening.steps - 1 - len(others)) * self.member.step_s
             # A machine can fall asleep within the optimizer's step, which the script does not time.
             since, until = self.seen.asleep
             awake = next((own for own in others if own["at"] > since), None)
             alone_s += until - since if awake and awake["own_s"] < until - since else 0
-            self.slowdown = (kept.stat().st_mtime - first["at"]) / alone_s
+            self.slowdown = (earlier_s + kept.stat().st_mtime - first["at"]) / alone_s
 
     def __str__(self) -> str:
         kept = f", {-self.below:+.1f} points, time x{self.slowdown:.2f}" if self.below is not None else ""
         return f"{self.name}: {self.counted} of {self.connected} steps{kept}"
+
+    def has_excuse(self) -> bool:
+        """Whether its script was not meant to keep a model."""
+        is_too_late = self.seen.has_missed_all or (self.seen.code == 0 and "is not started again" in self.seen.log())
+        return self.seen.is_stopped or is_too_late
 
     def faults(self) -> Iterator[str]:
         if not int(COUNTED_MIN * self.connected) <= self.counted <= len(self.steps) + SPARE_ROUNDS:
@@ -72,10 +87,13 @@ class Outcome:
             yield f"time: {self.name} takes {self.slowdown:.2f} times as long as alone"
         if self.seen.code is None:
             yield f"end: the command of {self.name} does not end"
-        elif (
-            (self.seen.code or self.below is None) and self.member.accident != "ctrl-c" and not self.seen.has_missed_all
-        ):
-            yield f"end: the command of {self.name} exits with {self.seen.code}, or keeps no model"
+        elif (self.seen.code or self.below is None) and not self.has_excuse():
+            yield f"exit: the command of {self.name} exits with {self.seen.code}, or keeps no model"
+        for start in self.losses.starts[1:]:
+            first = start.steps[0]
+            if (waited_s := first["at"] - first["loaded"] - first["own_s"]) > RESTART_MAX_S:
+                yield f"restart: {self.name} waits {waited_s:.0f} s for its first step"
+        yield from self.losses.faults(self.name)
         for line in BLAME.findall(self.seen.log())[:1]:
             yield f"blame: {self.name} is told: {line:.200}"
         shown = (own for _, view in self.seen.views for own in view["members"])

@@ -1,6 +1,8 @@
 """Plays an evening with the commands that people type, and notes what they would see."""
 
+import dataclasses
 import json
+import math
 import os
 import re
 import signal
@@ -17,7 +19,7 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any
 
-from draw import Evening
+from draw import TURN_S, Evening
 
 SCRIPT = Path(__file__).with_name("script.py")
 TICKET = re.compile(r"rumor[0-9A-Za-z]{30,}(?=\s)")
@@ -25,6 +27,8 @@ TICKET = re.compile(r"rumor[0-9A-Za-z]{30,}(?=\s)")
 START_MAX_S = 180
 # `join` gives up with this exit code, within this number of seconds.
 UNREACHABLE, JOIN_S = 4, 30
+# A command ends within this number of seconds after a signal, and waits so long for the run to take its last steps.
+SHUTDOWN_S, LAST_STEPS_S = 90, 120
 # The pages are on this machine.
 PAGES = urllib.request.build_opener(urllib.request.ProxyHandler({}))
 
@@ -38,6 +42,12 @@ class Seen:
     views: list[tuple[float, dict[str, Any]]] = field(default_factory=list)
     # From when to when its machine has slept.
     asleep: tuple[float, float] = (0.0, 0.0)
+    # From when to when its node was off, until its script took a step again.
+    off: tuple[float, float] = (0.0, 0.0)
+    # When its script was killed.
+    killed_at: float | None = None
+    # Whether its user has ended its last command.
+    is_stopped: bool = False
     # The exit code of its last command. None if that has not ended.
     code: int | None = None
     # Whether all members had left when it came.
@@ -68,11 +78,23 @@ def free_port() -> int:
         return int(server.getsockname()[1])
 
 
-class Friend:
-    """A member's terminal."""
+class Hang(Exception):
+    """A command does not end."""
 
-    def __init__(self, evening: Evening, number: int, program: Path, seen: list[Seen], stop: threading.Event) -> None:
-        self.evening, self.number, self.program, self.stop = evening, number, program, stop
+
+class Friend:
+    """A member's terminal. `gone` has an event for each time that a member of an evening apart shuts down."""
+
+    def __init__(
+        self,
+        evening: Evening,
+        number: int,
+        program: Path,
+        seen: list[Seen],
+        stop: threading.Event,
+        gone: list[tuple[threading.Event, threading.Event]],
+    ) -> None:
+        self.evening, self.number, self.program, self.stop, self.gone = evening, number, program, stop, gone
         self.member, self.seen, self.creator = evening.members[number], seen[number], seen[0]
         self.all = seen
         self.process: subprocess.Popen[bytes] | None = None
@@ -80,9 +102,12 @@ class Friend:
 
     def play(self) -> None:
         try:
-            self.take_part()
+            with suppress(Hang):
+                self.take_part()
         finally:
             self.signal(signal.SIGKILL)
+            for event in self.gone[self.number]:
+                event.set()
 
     def take_part(self) -> None:
         member = self.member
@@ -95,13 +120,44 @@ class Friend:
         if member.joins_at:
             self.stop.wait(began + member.joins_at - time.time())
             self.join()
-        if member.accident and self.watch(until=began + member.accident_at):
+        if self.evening.parting_at:
+            self.take_turn(began + self.evening.parting_at)
+        elif member.accident and self.watch(until=began + member.accident_at):
             self.have_accident()
         # The slowest script alone would have ended by then.
         slowest_s = self.evening.steps * max(own.step_s for own in self.evening.members)
         pauses_s = sum(own.away_s + sum(s for _, s in own.evaluations) for own in self.evening.members)
-        self.watch(until=began + slowest_s + pauses_s + START_MAX_S)
+        self.watch(until=time.time() + slowest_s + pauses_s + LAST_STEPS_S + START_MAX_S)
         self.seen.code = self.process.poll() if self.process else None
+
+    def take_turn(self, parting_at: float) -> None:
+        """Shuts down with all others, and returns when nobody else is online."""
+        self.watch(until=parting_at)
+        self.seen.off = time.time(), math.inf
+        self.shut_down()
+        self.gone[self.number][0].set()
+        earlier = self.evening.turns[: self.evening.turns.index(self.number)]
+        for event in [first for first, _ in self.gone] + [self.gone[number][1] for number in earlier]:
+            event.wait()
+        self.restart()
+        if self.number != self.evening.turns[-1] and self.watch(until=time.time() + TURN_S):
+            self.seen.is_stopped = True
+            self.shut_down()
+
+    def shut_down(self) -> None:
+        """A system asks all processes to end."""
+        self.signal(signal.SIGTERM)
+        if self.watch(until=time.time() + SHUTDOWN_S):
+            raise Hang
+
+    def restart(self) -> None:
+        """Gives the same command again, and waits until its script takes a step."""
+        taken = len(self.seen.steps())
+        self.start()
+        due = time.time() + START_MAX_S
+        while len(self.seen.steps()) == taken and self.watch(until=time.time() + 1):
+            if time.time() > due or self.stop.is_set():
+                raise Hang
 
     def join(self) -> None:
         """A ticket leads to the creator. If that is away, `join` says so, and the friend does what it advises."""
@@ -136,7 +192,7 @@ class Friend:
         words += ["--data-dir=node", "--no-mdns", "--listen=127.0.0.1:0", f"--page={self.page}"]
         words += [f"--member-name={folder.name}"] + [f"--up-limit={evening.up_limit}kB/s"] * bool(evening.up_limit)
         own = {"steps": evening.steps, "seed": 10 * evening.seed + self.number}
-        own_script = json.dumps(own | {"step_s": self.member.step_s, "evaluations": self.member.evaluations})
+        own_script = json.dumps(own | dataclasses.asdict(self.member))
         home = {"HOME": str(folder), "XDG_DATA_HOME": str(folder), "OMP_NUM_THREADS": "1"}
         with (folder / "log").open("a") as log:
             self.process = subprocess.Popen(
@@ -154,6 +210,7 @@ class Friend:
         if self.member.accident == "ctrl-c":
             # Without a terminal, the node passes it on.
             self.process.send_signal(signal.SIGINT)
+            self.seen.is_stopped = True
         elif self.member.accident == "sleeps":
             since = time.time()
             self.signal(signal.SIGSTOP)
@@ -161,10 +218,18 @@ class Friend:
             self.signal(signal.SIGCONT)
             self.seen.asleep = since, time.time()
         else:
-            self.signal(signal.SIGKILL, spares_node=True)
-            self.process.wait(START_MAX_S)
+            since = time.time()
+            if self.member.accident == "shutdown":
+                self.shut_down()
+            else:
+                self.signal(signal.SIGKILL, spares_node=self.member.accident == "killed")
+                self.seen.killed_at = time.time()
+                if self.watch(until=time.time() + SHUTDOWN_S):
+                    raise Hang
             self.stop.wait(self.member.away_s)
-            self.start()
+            self.restart()
+            if self.member.accident != "killed":
+                self.seen.off = since, time.time()
 
     def signal(self, number: signal.Signals, spares_node: bool = False) -> None:
         """Signals the script and its node, which are the processes of the command's session."""
@@ -188,6 +253,7 @@ def play(evening: Evening, program: Path, folder: Path, stop: threading.Event) -
     seen = [Seen(folder / f"m{number}") for number in range(len(evening.members))]
     for own in seen:
         own.folder.mkdir(parents=True)
+    gone = [(threading.Event(), threading.Event()) for _ in seen]
     with ThreadPoolExecutor(len(seen)) as terminals:
-        list(terminals.map(Friend.play, [Friend(evening, at, program, seen, stop) for at in range(len(seen))]))
+        list(terminals.map(Friend.play, [Friend(evening, at, program, seen, stop, gone) for at in range(len(seen))]))
     return seen

@@ -1,36 +1,70 @@
 """A member's script: a plain PyTorch loop whose steps and evaluations are mostly sleep, as on a GPU.
 
-Its argument is JSON with `steps`, `seed`, `step_s` and `evaluations`. It appends a line per step to `steps.jsonl`.
+Its argument is JSON with `steps`, `seed`, `step_s`, `evaluations`, `has_checkpoints` and `shift`. For the checks, it
+appends a line per step to `steps.jsonl`, and the weights with which that step has begun to a file of this start.
 """
 
 import json
+import os
 import sys
 import time
+from pathlib import Path
+
+# Loading PyTorch must not slow down the other evenings. Only root can take its priority back.
+if os.geteuid() == 0:
+    os.setpriority(os.PRIO_PROCESS, 0, 19)
 
 import rumormill
 import task
 import torch
 
+CHECKPOINT, UNSENT = Path("checkpoint.pt"), Path("node/unsent")
+
 given = json.loads(sys.argv[1])
-evaluations = dict(given["evaluations"])
-model, log = task.new_model(), open("steps.jsonl", "a", buffering=1)  # noqa: SIM115
-taken, resumed = 0, time.time()
+steps, evaluations, first = given["steps"], dict(given["evaluations"]), 0
+model = task.new_model()
+training = task.Training(model, steps, given["seed"], given["shift"])
+optimizer = training.optimizer
+if CHECKPOINT.exists():
+    checkpoint = torch.load(CHECKPOINT)
+    model.load_state_dict(checkpoint["model"])
+    optimizer.load_state_dict(checkpoint["optimizer"])
+    training.generator.set_state(checkpoint["generator"])
+    first = checkpoint["step"]
+if os.geteuid() == 0:
+    os.setpriority(os.PRIO_PROCESS, 0, 0)
+loaded = resumed = time.time()
+log, trace = open("steps.jsonl", "a", buffering=1), open(f"weights-{loaded}", "wb", buffering=0)  # noqa: SIM115
 
 
-def update(optimizer: torch.optim.Optimizer) -> bool:
-    """Logs when the step has ended, and the seconds that the script would have needed for it alone."""
-    global taken, resumed
+def note_weights(*_: object) -> None:
+    """This runs after the hooks of rumormill, so it sees what they have done."""
+    trace.write(torch.cat([value.detach().flatten() for value in model.parameters()]).half().numpy().tobytes())
+
+
+def save_checkpoint(step: int) -> None:
+    state = {"model": model.state_dict(), "optimizer": optimizer.state_dict(), "step": step}
+    torch.save(state | {"generator": training.generator.get_state()}, "checkpoint.part")
+    os.replace("checkpoint.part", CHECKPOINT)
+
+
+optimizer.register_step_pre_hook(note_weights)
+for step in range(first, steps):
+    training.backward(step)
     time.sleep(given["step_s"])
-    if taken in evaluations:
+    if step in evaluations:
         model.eval()
-        time.sleep(evaluations[taken])
+        time.sleep(evaluations[step])
         model.train()
+    # The seconds that the script would have needed for this step alone.
     own_s = time.time() - resumed
     optimizer.step()
-    resumed, taken, is_finished = time.time(), taken + 1, rumormill.member().is_finished
-    print(json.dumps({"step": taken, "at": resumed, "own_s": own_s, "is_finished": is_finished}), file=log)
-    return bool(is_finished)
-
-
-task.train(model, given["steps"], given["seed"], update)
+    resumed, is_finished = time.time(), rumormill.member().is_finished
+    is_saved = given["has_checkpoints"] and (step + 1) % (steps // 10) == 0 and step + 1 < steps
+    if is_saved:
+        save_checkpoint(step + 1)
+    line = {"step": step + 1, "at": resumed, "own_s": own_s, "is_finished": is_finished, "is_saved": is_saved}
+    print(json.dumps(line | {"loaded": loaded, "has_backup": any(UNSENT.glob("*.safetensors"))}), file=log)
+    if is_finished:
+        break
 torch.save(model.state_dict(), "model.pt")

@@ -8,7 +8,7 @@ use rumormill::base::time::Time;
 use rumormill::fault::value::Lie;
 use rumormill::model::objective::{Scratch, Split};
 use rumormill::protocol::GradientClock;
-use rumormill_node::cli::LocalPlan;
+use rumormill_node::LocalPlan;
 use rumormill_simulator::link::LinkModel;
 use rumormill_simulator::network::Simulation;
 use rumormill_simulator::trainer::{Auditors, LearningTask, ModelTrainer, NodeSpec};

@@ -25,7 +25,7 @@ use rumormill::model::params::State;
 use rumormill::protocol::Event;
 use rumormill::run::script_loss::is_ruined;
 use rumormill::sparse::own_loop::write_agreed;
-use rumormill_node::cli::LocalPlan;
+use rumormill_node::LocalPlan;
 use rumormill_node::driver::last_line;
 use rumormill_node::script::{Connection, Session};
 use rumormill_simulator::link::LinkModel;

@@ -2,6 +2,7 @@
 
 import itertools
 import json
+import re
 import socket
 import struct
 from pathlib import Path
@@ -80,7 +81,41 @@ def backups():
 def test_a_checkpoint_that_is_ahead_stays_and_its_lead_counts_as_steps():
     script = Script(500, start(500, backlog=454), train(46))
     script.train(2)
-    assert (script.weight, script.said("trained")["steps"], backups()) == (502, 456, {})
+    assert (script.weight, script.said("trained")["steps"]) == (502, 456)
+
+
+def take_lead(steps):
+    """A script at step 146, whose lead of 100 steps the run has taken. It then takes this number of further steps."""
+    script = Script(0, start(46, offset=1), ALONE)
+    script.train(99)
+    script.order(train(46))
+    script.train(3)
+    for step in range(148, 146 + steps, 2):
+        script.order(train(step, add=True, merge=[0, 0], backlog=0))
+        script.train(2)
+    return script
+
+
+def test_a_long_lead_is_copied_before_the_run_takes_it_and_named_if_the_script_ends_soon(capsys):
+    take_lead(98).member.abandon()
+    assert backups() == {"run-ahead-146.safetensors": 146}
+    assert re.search(r"taken 100 steps .* in unsent/run-ahead-146", capsys.readouterr().err)
+
+
+def test_that_copy_goes_without_a_word_when_the_script_has_taken_as_many_steps_again(capsys):
+    take_lead(100).member.abandon()
+    assert backups() == {} and "unsent/" not in capsys.readouterr().err
+
+
+def test_steps_that_the_run_has_refused_are_saved_before_the_merge_takes_them_out(capsys):
+    script = Script(0, start(46, offset=1), ALONE)
+    script.train(15)
+    script.order(train(46))
+    script.train(3)
+    script.order(train(48, add=True, merge=[0, 0], drops=True))
+    script.train(1)
+    [(name, weight)] = backups().items()
+    assert weight == 65 and f"unsent/{name}" in capsys.readouterr().err
 
 
 def test_steps_alone_count_when_the_run_is_back():
@@ -154,10 +189,10 @@ def test_the_copies_of_earlier_starts_go_when_the_run_has_newer_weights():
         Path(f"unsent/{name}.safetensors").touch()
     script = Script(500, start(500, backlog=454), train(46))
     script.train(2)
-    assert len(list(Path().glob("unsent/*"))) == 3
+    assert Path("unsent/run-step-480.safetensors").exists()
     script.order(train(502, add=True, merge=[0, 0], backlog=0))
     script.train(1)
-    assert {path.stem for path in Path().glob("unsent/*")} == {"run-replaced-7", "other-step-480"}
+    assert {path.stem for path in Path().glob("unsent/*")} == {"run-replaced-7", "other-step-480", "run-ahead-500"}
 
 
 def test_a_full_disk_costs_the_copy_but_not_the_script(capsys):

@@ -30,6 +30,11 @@ for step in range(first, steps):
         os.replace("next.pt", "last.pt")
     os.path.exists("hurry") or time.sleep(0.05)
 """
+# Follows `OWN_LOOP`: the script has its model, and does work of its own.
+LINGERS = """
+connection.sendall(b'{"say": "farewell", "weights": "last"}\\n')
+__import__("time").sleep(1000)
+"""
 
 
 def steps_of(command):
@@ -158,3 +163,31 @@ def test_the_timeout_ends_a_script_that_never_takes_a_step(person):
     said = anna.node(f"share --timeout 3 {TRAIN}").end(3)
     assert "error: time is up while waiting for " in said
     assert not any(Path(f"/proc/{process}").exists() for process in re.findall(r"^\d+$", said, re.MULTILINE))
+
+
+def test_status_list_and_stop_find_a_command_whose_node_does_not_run(person):
+    anna = person("anna").write(**{"train.py": OWN_LOOP + LINGERS})
+    share = anna.node(f"share --members 1 --max-steps 20 --data-dir node {TRAIN}")
+    until(lambda: "waiting for your script" in anna.run("list"), share.said)
+    assert "its command is waiting for your script" in anna.run("status --data-dir node")
+    assert json.loads(anna.run("status --json --data-dir node"))["wait"]["on"] == "your script"
+    anna.run("stop")
+    share.end(143)
+    assert "waiting" not in anna.run("list")
+
+
+@pytest.mark.parametrize("command", ["share --members 1", "local --nodes 1"])
+@pytest.mark.slow
+def test_one_network_lasts_through_all_trainings(person, command):
+    source = """import torch
+for training in range(3):
+    model = torch.nn.Linear(8, 1 + training)
+    optimizer = torch.optim.SGD(model.parameters(), 0.05)
+    for step in range(20):
+        optimizer.zero_grad(), model(torch.randn(4, 8)).square().mean().backward(), optimizer.step()
+"""
+    anna = person("anna", RUMORMILL_LOG="debug").write(**{"train.py": source})
+    start = anna.node if command.startswith("share") else anna.start
+    said = start(f"{command} {TRAIN}").end()
+    assert said.count("a new run, from" if command.startswith("share") else "gets a new run") == 2
+    assert said.count(" listener ") == 1, said

@@ -1,13 +1,15 @@
 //! The command line: commands, exit codes and logs.
 
 mod admin;
-mod common;
 mod help;
+mod line;
+mod log;
 mod model;
+mod signal;
+mod supervised;
 mod topology;
 mod train;
-
-pub use train::local::plan::LocalPlan;
+mod which_run;
 
 use std::path::Path;
 use std::process::ExitCode;
@@ -16,8 +18,10 @@ use anyhow::{Context, Result};
 use clap::error::ErrorKind;
 use clap::{Arg, CommandFactory, FromArgMatches, Parser, Subcommand};
 
-use crate::cli::common::log::LogFormat;
-use crate::console::{message, one_line};
+use crate::console::message;
+use crate::jobs;
+use line::mistake;
+use log::LogArgs;
 
 /// Train one model on many machines, without trusting each other's numbers
 #[derive(Parser)]
@@ -25,23 +29,19 @@ use crate::console::{message, one_line};
 struct Cli {
     #[command(subcommand)]
     command: Command,
-    /// Log level on stderr: error, warn, info, debug, trace, or a filter by module
-    #[arg(long, global = true, env = "RUMORMILL_LOG")]
-    log: Option<String>,
-    /// Format of the log
-    #[arg(long, global = true, value_enum, default_value_t = LogFormat::Text)]
-    log_format: LogFormat,
+    #[command(flatten)]
+    log: LogArgs,
 }
 
 #[derive(Subcommand)]
 enum Command {
-    Local(Box<train::local::args::LocalArgs>),
+    Local(Box<jobs::local::args::LocalArgs>),
     Look(Box<model::look::LookArgs>),
-    Share(Box<train::share::ShareArgs>),
-    Join(Box<train::join::JoinArgs>),
+    Share(Box<jobs::share::args::ShareArgs>),
+    Join(Box<jobs::join::args::JoinArgs>),
     /// Write a script, a game and tables with which you can try the other commands. No file is overwritten
     Example,
-    Init(Box<train::init::InitArgs>),
+    Init(Box<jobs::init::InitArgs>),
     Node(Box<train::node::NodeArgs>),
     Start(admin::start::StartArgs),
     Stop(admin::stop::StopArgs),
@@ -164,13 +164,13 @@ fn run() -> ExitCode {
         Command::Local(_) | Command::Doctor(_) | Command::Predict(_) => "warn",
         _ => "info",
     };
-    if let Err(problem) = common::log::start(cli.log.as_deref().unwrap_or(default), cli.log_format)
-    {
+    let LogArgs { log: level, log_format } = &cli.log;
+    if let Err(problem) = log::start(level.as_deref().unwrap_or(default), *log_format) {
         say!("error: --log: {problem}");
         return ExitCode::from(2);
     }
     if !cli.command.listens_for_signals() {
-        common::signal::obey_as_first_process();
+        signal::obey_as_first_process();
     }
     let result = match &cli.command {
         Command::Local(args) => train::local::run(args),
@@ -240,34 +240,4 @@ fn manual(folder: &Path) -> Result<u8> {
     std::fs::create_dir_all(folder).with_context(cannot)?;
     clap_mangen::generate_to(help::full(Cli::command()), folder).with_context(cannot)?;
     Ok(0)
-}
-
-/// A runtime for a node. Measurements have their own threads.
-fn runtime() -> Result<tokio::runtime::Runtime> {
-    let mut runtime = tokio::runtime::Builder::new_multi_thread();
-    runtime.worker_threads(2).enable_all().build().context("cannot start the runtime")
-}
-
-/// The parser's message about a mistake, in one line. The usage is left out, because `--help` shows it.
-fn mistake(rendered: &str) -> String {
-    for (flag, hint) in [
-        ("--epochs", "--rounds or --seconds set the length of a run"),
-        (
-            "--resume",
-            "--from MODEL goes on from a model; `rumormill resume` goes on with a stopped run",
-        ),
-    ] {
-        if rendered.contains(&format!("unexpected argument '{flag}'")) {
-            return format!("error: there is no {flag}; {hint} (see --help)");
-        }
-    }
-    if rendered.contains("'--with-data' cannot be used with '[SCRIPT]") {
-        return "error: --with-data is for tables; --with-code sends a script, and --include PATH its data".into();
-    }
-    if rendered.contains("unexpected argument 'python") {
-        return "error: put -- before the script's command, as in `rumormill local -- python train.py`".into();
-    }
-    let message = rendered.split("\nUsage:").next().unwrap_or(rendered);
-    let message = message.split("\nFor more information").next().unwrap_or(message);
-    one_line(message) + " (see --help)"
 }

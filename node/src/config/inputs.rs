@@ -139,6 +139,24 @@ pub struct Inputs {
 }
 
 impl Inputs {
+    /// The same inputs with paths that are right in any folder.
+    pub(crate) fn with_whole_paths(&self) -> Inputs {
+        let whole = |path: &String| match dunce::canonicalize(path) {
+            Ok(found) if path != DIGITS => found.to_string_lossy().into_owned(),
+            _ => path.clone(),
+        };
+        let is_hub = |weights: &String| crate::config::hub::is_named(Path::new(weights));
+        Inputs {
+            data: whole(&self.data),
+            test: self.test.as_ref().map(whole),
+            weights: self
+                .weights
+                .clone()
+                .map(|weights| if is_hub(&weights) { weights } else { whole(&weights) }),
+            ..self.clone()
+        }
+    }
+
     /// Whether the rows or the held-out rows are in a folder.
     pub(crate) fn has_folder(&self) -> bool {
         std::iter::once(&self.data).chain(&self.test).any(|path| Path::new(path).is_dir())

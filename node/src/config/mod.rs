@@ -27,3 +27,4 @@ pub mod scorer;
 pub(crate) mod script;
 pub mod task;
 pub mod ticket;
+pub(crate) mod topology;

@@ -14,6 +14,7 @@ use crate::daemon::peers::address_book::AddressBook;
 use crate::daemon::report::members;
 use crate::daemon::report::summary::NodeSummary;
 use crate::daemon::setup::{Ending, NodeEnd};
+use crate::net::IdleNetwork;
 
 /// Maximum time for closing the network.
 const CLOSE_WAIT: Duration = Duration::from_secs(3);
@@ -82,7 +83,12 @@ impl Daemon {
             Vec::from_iter(self.presence.lacking(&self.protocol).map(|id| self.names.label(id)));
         let mut status_report = self.inspect().status_report();
         self.disk.close().await?;
-        let (_, counters) = self.network.close(CLOSE_WAIT).await;
+        let has_script = self.compute.script.as_ref().is_some_and(|script| !script.is_absent());
+        let ((_, counters), network) = if has_script {
+            (self.network.pause(CLOSE_WAIT).await, Some(IdleNetwork::new(self.network)))
+        } else {
+            (self.network.close(CLOSE_WAIT).await, None)
+        };
         let baseline = self.compute.baseline.filter(|_| ending == Ending::Certified);
         status_report.line = NodeSummary {
             failure: baseline.and_then(|baseline| baseline.failure(&report.test)).or(ruin),
@@ -107,6 +113,7 @@ impl Daemon {
             has_met_peers,
             refusal,
             next,
+            network,
         })
     }
 }

@@ -9,6 +9,7 @@
 use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
+use anyhow::Context;
 use libp2p::Multiaddr;
 use rumormill::base::keys::Keys;
 use rumormill::base::time::Time;
@@ -30,7 +31,7 @@ use crate::daemon::report::members;
 use crate::daemon::report::status::Reports;
 use crate::daemon::report::status_report::Inspector;
 use crate::daemon::script::LastStatement;
-use crate::daemon::setup::{Ending, NodeEnd, Setup};
+use crate::daemon::setup::{Ending, NetworkSource, NodeEnd, Setup};
 use crate::daemon::sync::{DiskResult, NamedModel, StateSync};
 use crate::daemon::throttle::Throttle;
 use crate::net::Network;
@@ -57,6 +58,12 @@ const EVENTS_PER_TURN: usize = 32;
 
 /// Maximum number of requests from the local interface that wait for the loop.
 const COMMANDS_MAX: usize = 16;
+
+/// A runtime for a node. Measurements have their own threads.
+pub(crate) fn runtime() -> anyhow::Result<tokio::runtime::Runtime> {
+    let mut runtime = tokio::runtime::Builder::new_multi_thread();
+    runtime.worker_threads(2).enable_all().build().context("cannot start the runtime")
+}
 
 /// A node that is ready to run.
 pub struct Daemon {
@@ -106,7 +113,10 @@ impl Daemon {
     pub fn new(setup: Setup) -> Result<(Daemon, Handle), DaemonError> {
         let keys = Keys::from_seed(setup.identity.seed());
         let config = Config { unix_s: unix_s(), ..setup.config };
-        let network = Network::new(setup.identity.to_keypair(), setup.network)?;
+        let network = match setup.network {
+            NetworkSource::New(config) => Network::new(setup.identity.to_keypair(), *config)?,
+            NetworkSource::Kept(network) => *network,
+        };
         let manifest = &setup.manifest;
         manifest.check()?;
         let gradient = config.gradient;

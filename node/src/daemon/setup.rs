@@ -23,12 +23,20 @@ use crate::daemon::report::history::HistoryFiles;
 use crate::daemon::report::status_report::StatusReport;
 use crate::daemon::report::waiting::ShownWait;
 use crate::daemon::sync::{Checkpoints, Next};
-use crate::net::NetworkConfig;
+use crate::net::{IdleNetwork, Network, NetworkConfig};
 use crate::project::Project;
 use crate::storage::checkpoint::CheckpointDelta;
 use crate::storage::identity::Identity;
 use crate::storage::log::{Logged, Store};
 use crate::storage::restored::Note;
+
+/// Where a node's network comes from.
+pub enum NetworkSource {
+    /// The node opens one with these settings.
+    New(Box<NetworkConfig>),
+    /// It is that of the node of the script's last training.
+    Kept(Box<Network>),
+}
 
 /// Everything a node starts with.
 pub struct Setup {
@@ -38,8 +46,8 @@ pub struct Setup {
     pub identity: Identity,
     /// The protocol's settings.
     pub config: Config,
-    /// The network's settings.
-    pub network: NetworkConfig,
+    /// Its network.
+    pub network: NetworkSource,
     /// The node's neighbors.
     pub neighbors: Peering,
     /// What to train on.
@@ -106,7 +114,7 @@ impl Setup {
         prepared: Prepared,
         identity: Identity,
         config: Config,
-        network: NetworkConfig,
+        network: NetworkSource,
         neighbors: Peering,
     ) -> Setup {
         let labels = Arc::new(prepared.labels());
@@ -162,7 +170,6 @@ pub enum Ending {
 }
 
 /// The result of a node.
-#[derive(Clone, Debug)]
 pub struct NodeEnd {
     /// How it ended.
     pub ending: Ending,
@@ -178,4 +185,6 @@ pub struct NodeEnd {
     pub refusal: Option<Refusal>,
     /// The run in which the node continues, if it follows one.
     pub next: Option<Arc<Next>>,
+    /// Its network, if it has a script. That may begin another training.
+    pub network: Option<IdleNetwork>,
 }

@@ -4,16 +4,19 @@
 //! is a job of the [`Command`], and runs in a thread. The driver itself decides nothing.
 //!
 //! `scripts` has the processes of the scripts, and `signals` listens for the user. Through its
-//! [`Remote`], a job tells how far it is, and a node gets its orders. `lines` has the sentences.
+//! [`Remote`], a job tells how far it is, and a node gets its orders. `lines` has the sentences,
+//! and `listing` tells other processes what the command waits for.
 
 mod command;
 mod lines;
+mod listing;
 mod remote;
 mod scripts;
 mod signals;
 
 pub(crate) use command::{Command, Preparation, ScriptCommand, Superseded};
 pub use lines::last_line;
+pub(crate) use listing::{WaitingCommand, waiting_commands};
 pub(crate) use remote::Remote;
 
 use std::collections::VecDeque;
@@ -33,7 +36,7 @@ use tokio::sync::watch;
 
 use crate::console::{exit_code, message};
 use crate::daemon::report::waiting::ShownWait;
-use crate::storage::running::Registration;
+use listing::Listing;
 use remote::Orders;
 use scripts::Scripts;
 use signals::Signals;
@@ -64,10 +67,9 @@ struct Driver {
     /// The orders for the present job.
     orders: Orders,
     wait: watch::Sender<Option<ShownWait>>,
-    /// The folder of all data directories, if a restarted member is to be listed there.
-    home: Option<PathBuf>,
-    /// `list` and `stop` find a restarted member by this, while its node does not run.
-    listed: Option<Registration>,
+    listing: Listing,
+    /// Whether a node has told how it stands, and has not ended since.
+    is_node_running: bool,
     has_crashed_before: bool,
 }
 
@@ -83,8 +85,8 @@ pub(crate) fn run(command: impl Command, settings: Settings, home: Option<PathBu
         events,
         orders: Orders::default(),
         wait: watch::Sender::new(None),
-        home,
-        listed: None,
+        listing: Listing::new(home),
+        is_node_running: false,
         has_crashed_before: matches!(settings.restarts, Restarts::After(1..)),
     };
     if std::process::id() == 1 {
@@ -100,12 +102,18 @@ pub(crate) fn run(command: impl Command, settings: Settings, home: Option<PathBu
                 return Ok(end);
             }
         }
-        driver.wait.send_replace(Some(ShownWait { wait: supervisor.waiting(), began }));
+        driver.show(ShownWait { wait: supervisor.waiting(), began });
         let event = answers.pop_front().or_else(|| match supervisor.due() {
             Some(due) => inbox.recv_timeout(duration(due.since(now()))).ok(),
             None => inbox.recv().ok(),
         });
-        supervisor.handle(event.unwrap_or(Event::Wake), now(), &mut actions);
+        let event = event.unwrap_or(Event::Wake);
+        match event {
+            Event::Node(_) => driver.is_node_running = true,
+            Event::NodeEnded { .. } | Event::Failed(_) => driver.is_node_running = false,
+            _ => {}
+        }
+        supervisor.handle(event, now(), &mut actions);
     }
 }
 
@@ -122,7 +130,7 @@ impl Driver {
             Action::StartScripts => {
                 let started = self.scripts.start(&self.events, &self.signals);
                 if self.has_crashed_before {
-                    self.list();
+                    self.listing.list_restarted(self.scripts.directory().as_deref());
                 }
                 let started = started.map(|()| Event::ScriptsStarted);
                 answers.push_back(self.work.lock().result(started, &self.scripts));
@@ -133,7 +141,7 @@ impl Driver {
             Action::StopNode(stop) => self.orders.stop(stop),
             Action::Say(line) => {
                 if matches!(line, rumormill_supervisor::Line::Restart { .. }) {
-                    self.list();
+                    self.listing.list_restarted(self.scripts.directory().as_deref());
                 }
                 lines::say(&line, now, &self.scripts);
             }
@@ -145,11 +153,12 @@ impl Driver {
         Ok(None)
     }
 
-    fn list(&mut self) {
-        // All entries of a process have one name, so the old one must go first.
-        self.listed = None;
-        if let Some((home, directory)) = self.home.as_ref().zip(self.scripts.directory()) {
-            self.listed = Registration::new(home, &directory).ok();
+    fn show(&mut self, wait: ShownWait) {
+        self.wait.send_replace(Some(wait));
+        if self.is_node_running {
+            self.listing.hide();
+        } else {
+            self.listing.show(wait, self.scripts.directory().as_deref());
         }
     }
 

@@ -7,7 +7,7 @@ use libp2p::kad::store::MemoryStore;
 use libp2p::request_response::{self, ProtocolSupport};
 use libp2p::swarm::NetworkBehaviour;
 use libp2p::swarm::behaviour::toggle::Toggle;
-use libp2p::{StreamProtocol, autonat, dcutr, identify, kad, mdns, ping, relay, upnp};
+use libp2p::{PeerId, StreamProtocol, autonat, dcutr, identify, kad, mdns, ping, relay, upnp};
 
 use super::config::NetworkConfig;
 use super::error::NetworkError;
@@ -37,8 +37,8 @@ pub(super) struct Behaviour {
     pub(super) fetch: Gated<request_response::Behaviour<RawCodec>>,
     pub(super) identify: Gated<identify::Behaviour>,
     ping: ping::Behaviour,
-    mdns: Toggle<mdns::tokio::Behaviour>,
-    mdns6: Toggle<mdns::tokio::Behaviour>,
+    pub(super) mdns: Toggle<mdns::tokio::Behaviour>,
+    pub(super) mdns6: Toggle<mdns::tokio::Behaviour>,
     pub(super) kad: Toggle<kad::Behaviour<MemoryStore>>,
     relay_client: Toggle<relay::client::Behaviour>,
     pub(super) relay: Toggle<relay::Behaviour>,
@@ -49,12 +49,16 @@ pub(super) struct Behaviour {
 }
 
 /// Number of connections: one per peer, and room for second ones, which exist for a moment.
-pub(super) fn connection_limits(max_peers: u32, max_pending: u32) -> connection_limits::Behaviour {
-    let limits = ConnectionLimits::default()
+pub(super) fn limits(max_peers: u32, max_pending: u32) -> ConnectionLimits {
+    ConnectionLimits::default()
         .with_max_pending_incoming(Some(max_pending))
         .with_max_pending_outgoing(Some(max_pending))
-        .with_max_established(Some(max_peers.saturating_add(max_peers / 8 + 1)));
-    connection_limits::Behaviour::new(limits)
+        .with_max_established(Some(max_peers.saturating_add(max_peers / 8 + 1)))
+}
+
+/// The behaviour that keeps these [`limits`].
+pub(super) fn connection_limits(max_peers: u32, max_pending: u32) -> connection_limits::Behaviour {
+    connection_limits::Behaviour::new(limits(max_peers, max_pending))
 }
 
 /// Tells peers the name of this program, its protocols and its addresses, and whether it `is_visitor`.
@@ -66,9 +70,16 @@ pub(super) fn identify(keypair: &Keypair, agent: &str, is_visitor: bool) -> iden
     identify::Behaviour::new(config)
 }
 
-/// The name under which the nodes of one run look for each other.
-fn kad_protocol(run: &str) -> StreamProtocol {
-    StreamProtocol::try_from_owned(format!("/rumormill/kad/1/{run}")).expect("it begins with /")
+/// The distributed hash table in which the nodes of one run look for each other.
+pub(super) fn kademlia(local: PeerId, run: &str) -> kad::Behaviour<MemoryStore> {
+    let name = StreamProtocol::try_from_owned(format!("/rumormill/kad/1/{run}"));
+    let mut config = kad::Config::new(name.expect("it begins with /"));
+    // Kademlia is only used for routing. Records of other nodes are not stored.
+    config.set_record_filtering(kad::StoreInserts::FilterBoth);
+    let mut kad = kad::Behaviour::with_config(local, MemoryStore::new(local), config);
+    // In client mode a node without a confirmed external address would not answer requests.
+    kad.set_mode(Some(kad::Mode::Server));
+    kad
 }
 
 impl Behaviour {
@@ -102,15 +113,7 @@ impl Behaviour {
             let mdns = config.mdns.then(|| mdns::tokio::Behaviour::new(mdns_config, local));
             mdns.transpose().map(Toggle::from).map_err(NetworkError::Mdns)
         };
-        let kad = config.kad.as_ref().map(|run| {
-            let mut kad_config = kad::Config::new(kad_protocol(run));
-            // Kademlia is only used for routing. Records of other nodes are not stored.
-            kad_config.set_record_filtering(kad::StoreInserts::FilterBoth);
-            let mut kad = kad::Behaviour::with_config(local, MemoryStore::new(local), kad_config);
-            // In client mode a node without a confirmed external address would not answer requests.
-            kad.set_mode(Some(kad::Mode::Server));
-            kad
-        });
+        let kad = config.kad.as_ref().map(|run| kademlia(local, run));
         let nat = relay_client.is_some();
         Ok(Self {
             limits: connection_limits(config.max_peers, config.max_pending),

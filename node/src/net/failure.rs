@@ -129,7 +129,7 @@ fn describe_transport(
             "this machine has no route there: check the network and the address"
         }
         io::ErrorKind::ConnectionReset | io::ErrorKind::UnexpectedEof => {
-            "it answered and hung up: it refuses this node, or it is no libp2p node"
+            "it answered and hung up: it refuses this node, it is between two trainings, or it is no libp2p node"
         }
         _ if says(&["refused"]) => "is the node running and the port right?",
         _ if says(&["timeout", "timed out"]) => {

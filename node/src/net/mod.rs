@@ -78,6 +78,6 @@ pub use failure::{NO_HOLE, REMEDIES, reservation_hint};
 pub use fetch::TooLong;
 pub use libp2p::{Multiaddr, PeerId};
 pub use limits::{allow_oversized, network_limits};
-pub use network::Network;
+pub use network::{IdleNetwork, Network};
 pub use public::BOOTSTRAP;
 pub use relay_server::{RelayEvent, RelayServer};

@@ -35,6 +35,9 @@ use super::transport::{self, ByteCounts};
 
 mod events;
 mod meeting;
+mod pause;
+
+pub use pause::IdleNetwork;
 
 /// Shows a message before it is encrypted, with `--log info,sent=trace`. All messages of a run pass here.
 fn trace_sent(kind: &str, bytes: &[u8]) {
@@ -390,22 +393,12 @@ impl Network {
         }
     }
 
-    /// Stops the network within `deadline`. It refuses new connections, lets every peer read its whole queue, and
-    /// closes the connections. Frames that still arrive are dropped.
-    ///
-    /// Returns whether every peer received all frames, and the final counts.
+    /// Stops the network, after a [`pause`](Self::pause). Returns the result of that.
     pub async fn close(mut self, deadline: Duration) -> (bool, Counters) {
         for listener in std::mem::take(&mut self.listeners) {
             self.swarm.remove_listener(listener);
         }
-        self.swarm.behaviour_mut().exchange.finish();
-        let draining = async {
-            while self.swarm.behaviour().exchange.has_links() {
-                self.swarm.select_next_some().await;
-            }
-        };
-        let drained = tokio::time::timeout(deadline, draining).await.is_ok();
-        (drained, self.counters())
+        self.pause(deadline).await
     }
 
     /// The number of connections of all kinds.

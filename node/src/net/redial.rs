@@ -151,6 +151,16 @@ impl Redial {
         self.wanted.remove(target);
     }
 
+    /// Gives up all targets that are not to be kept. Returns the peers among them.
+    pub(super) fn retain(&mut self, is_kept: impl Fn(&DialTarget) -> bool) -> Vec<PeerId> {
+        let others = self.wanted.extract_if(.., |target, _| !is_kept(target));
+        let peer = |(target, _)| match target {
+            DialTarget::Peer(peer) => Some(peer),
+            DialTarget::Address(_) => None,
+        };
+        others.filter_map(peer).collect()
+    }
+
     /// Whether the user has named the peer.
     pub(super) fn is_named(&self, peer: PeerId) -> bool {
         self.wanted.get(&DialTarget::Peer(peer)).is_some_and(|wanted| wanted.is_named)

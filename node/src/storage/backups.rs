@@ -15,6 +15,9 @@ use safetensors::{Dtype, SafeTensors};
 
 use super::file::oldest;
 
+/// The longest header that a safetensors file may have, in bytes.
+const HEADER_LEN_MAX: u64 = 100_000_000;
+
 /// The folder of the backups. All runs of a data directory share it, so that it outlasts them.
 pub(crate) fn folder(directory: &Path) -> PathBuf {
     oldest(directory).join("unsent")
@@ -26,16 +29,22 @@ pub(crate) fn prefix(directory: &Path, run: RunId) -> Result<PathBuf> {
     std::path::absolute(&path).with_context(|| path.display().to_string())
 }
 
-/// The newest backup of a run that is beyond the run's `step`. The user is told of those that cannot be read.
+/// The newest backup of a run that is beyond the run's `step`. The user is told of those that are older, or cannot be read.
 pub(crate) fn newest(prefix: &Path, step: u64, layout: &Layout) -> Option<Backup> {
     let (folder, run) = prefix.parent().zip(prefix.file_name())?;
-    let start = format!("{}-step-", run.display());
-    let numbered = |entry: std::fs::DirEntry| {
-        let name = entry.file_name().into_string().ok()?;
-        let step: u64 = name.strip_prefix(&start)?.strip_suffix(".safetensors")?.parse().ok()?;
-        Some((step, entry.path()))
-    };
-    let files = BTreeMap::from_iter(folder.read_dir().ok()?.flatten().filter_map(numbered));
+    let files = numbered(folder, &format!("{}-step-", run.display()));
+    if let Some((saved, path)) = numbered(folder, &format!("{}-ahead-", run.display())).pop_last() {
+        say!(
+            "note: {} has your script's weights of step {saved}, from before the run took many of its steps at once; delete it if you do not need it",
+            path.display()
+        );
+    }
+    if let Some((saved, path)) = files.last_key_value().filter(|(saved, _)| **saved <= step) {
+        say!(
+            "note: the run is at step {step}, so your script does not go on from {}, which has its weights of step {saved}",
+            path.display()
+        );
+    }
     files.range(step + 1..).rev().find_map(|(step, path)| match read(path, layout) {
         Ok(values) => Some(Backup { step: *step, values }),
         Err(error) => {
@@ -45,7 +54,19 @@ pub(crate) fn newest(prefix: &Path, step: u64, layout: &Layout) -> Option<Backup
     })
 }
 
+/// The files of a folder whose names have a step after this `start`, by that step.
+fn numbered(folder: &Path, start: &str) -> BTreeMap<u64, PathBuf> {
+    let with_step = |entry: std::fs::DirEntry| {
+        let name = entry.file_name().into_string().ok()?;
+        let step = name.strip_prefix(start)?.strip_suffix(".safetensors")?.parse().ok()?;
+        Some((step, entry.path()))
+    };
+    folder.read_dir().into_iter().flatten().flatten().filter_map(with_step).collect()
+}
+
 fn read(path: &Path, layout: &Layout) -> Result<Vec<f32>> {
+    let len_max = 4 * layout.dim() as u64 + HEADER_LEN_MAX;
+    ensure!(path.metadata()?.len() <= len_max, "it is too large for this run's model");
     let bytes = std::fs::read(path)?;
     let file = SafeTensors::deserialize(&bytes)?;
     let mut values = Vec::with_capacity(layout.dim());

@@ -1,4 +1,5 @@
-//! The nodes that run for this user: a file per process, with the path of its data directory.
+//! The nodes that run for this user: a file per process, with the path of its data directory. Commands whose node does not run
+//! now have such a file in another folder, and their wait beside it.
 //!
 //! A node holds a lock on its file. So the file of a killed node is recognized, and removed. On Windows, nobody else can read a locked
 //! file, so the path is also in a second one.
@@ -7,7 +8,11 @@ use std::fs::File;
 use std::io::{self, Write};
 use std::path::{Path, PathBuf};
 
-const FOLDER: &str = "running";
+const RUNNING: &str = "running";
+const WAITING: &str = "waiting";
+
+/// The extension of the file with a command's wait.
+const WAIT: &str = "wait";
 
 /// The extension of the file without a lock. Nodes of release 0.3.0 and older have none.
 const READABLE: &str = "path";
@@ -24,7 +29,20 @@ impl Registration {
     /// # Errors
     /// The system refused.
     pub fn new(home: &Path, directory: &Path) -> io::Result<Registration> {
-        let folder = home.join(FOLDER);
+        Registration::in_folder(home.join(RUNNING), directory)
+    }
+
+    /// Notes that this process has the command of a data directory, and what it waits for while its node does not run.
+    ///
+    /// # Errors
+    /// The system refused.
+    pub fn waiting(home: &Path, directory: &Path, wait: &str) -> io::Result<Registration> {
+        let entry = Registration::in_folder(home.join(WAITING), directory)?;
+        std::fs::write(entry.path.with_extension(WAIT), wait)?;
+        Ok(entry)
+    }
+
+    fn in_folder(folder: PathBuf, directory: &Path) -> io::Result<Registration> {
         crate::system::create_private_folder(&folder)?;
         // It gets its name last, so that no other program sees it without its lock.
         let mut file = tempfile::NamedTempFile::new_in(&folder)?;
@@ -45,12 +63,28 @@ impl Drop for Registration {
 
 fn remove(entry: &Path) {
     let _ = std::fs::remove_file(entry);
-    let _ = std::fs::remove_file(entry.with_extension(READABLE));
+    for extension in [READABLE, WAIT] {
+        let _ = std::fs::remove_file(entry.with_extension(extension));
+    }
 }
 
 /// The data directories of the running nodes, in order, each with the number of its process.
 pub fn nodes(home: &Path) -> Vec<(PathBuf, u32)> {
-    let entries = std::fs::read_dir(home.join(FOLDER)).into_iter().flatten().flatten();
+    entries(&home.join(RUNNING))
+}
+
+/// The data directories of the commands whose nodes do not run now, each with the number of its process and its wait.
+pub fn waits(home: &Path) -> Vec<(PathBuf, u32, String)> {
+    let folder = home.join(WAITING);
+    let with_wait = |(directory, process): (PathBuf, u32)| {
+        let wait = std::fs::read_to_string(folder.join(format!("{process}.{WAIT}"))).ok()?;
+        Some((directory, process, wait))
+    };
+    entries(&folder).into_iter().filter_map(with_wait).collect()
+}
+
+fn entries(folder: &Path) -> Vec<(PathBuf, u32)> {
+    let entries = std::fs::read_dir(folder).into_iter().flatten().flatten();
     let node = |entry: std::fs::DirEntry| {
         let process = entry.file_name().to_str()?.parse().ok()?;
         let file = File::open(entry.path()).ok()?;

@@ -119,6 +119,9 @@ pub struct Stream {
     pub reset: bool,
     /// The steps of its earlier cuts that the run still lacks.
     pub backlog: u64,
+    /// Whether the merge takes steps out of its weights that the run has refused.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub drops: bool,
     /// Whether it orthogonalizes its steps.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub orthogonalize: bool,

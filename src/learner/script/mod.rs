@@ -17,7 +17,7 @@ use crate::model::direction::Basis;
 use crate::model::objective::Evaluation;
 use crate::model::params::State;
 use crate::run::manifest::Manifest;
-use crate::sparse::job::{Delay, Job, LoopReport, Trained};
+use crate::sparse::job::{Delay, Job, LastRecord, LoopReport, Trained};
 use crate::sparse::member::{Member, OpenRound};
 use crate::sparse::own_loop::{self, BEHIND, Orders, OwnLoop, Unfit, WeightFile};
 use crate::sparse::progress::{Pause, Progress};
@@ -409,6 +409,7 @@ impl<L: ScriptLink> ScriptLearner<L> {
             rate,
             reset,
             backlog: self.unsent(),
+            drops: job.last == LastRecord::Refused,
             orthogonalize: self.own.member.orthogonalizes && !job.are_most_behind,
         });
         let (steps, step, member) = (job.steps, job.plan.first_step, job.member);

@@ -157,7 +157,7 @@ impl HonestEvening {
         let founders = (0..count).filter(|node| self.members[*node].joins_at == 0.0);
         let mut manifest = Manifest {
             early_s: 120,
-            ..manifest_of(self.seed, &task, ENDLESS_STEPS, founders, self.fit)
+            ..manifest_of(self.seed, &task.base, ENDLESS_STEPS, founders, self.fit)
         };
         if self.is_like_0_4 {
             manifest.version = REFERENCES_VERSION;

@@ -63,7 +63,8 @@ pub enum Action {
 }
 
 impl<T: Trainer> Simulation<T> {
-    pub(super) fn act(&mut self, action: Action) {
+    /// Carries out an action now.
+    pub(crate) fn act(&mut self, action: Action) {
         match action {
             Action::Partition(group) => {
                 for (a, b) in self.edges.clone() {

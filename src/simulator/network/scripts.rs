@@ -34,7 +34,8 @@ pub struct ScriptAnswer {
 }
 
 impl<T: Trainer> Simulation<T> {
-    pub(super) fn call_script(&mut self, node: usize, call: ScriptCall) {
+    /// Tells a node's script something now.
+    pub(crate) fn call_script(&mut self, node: usize, call: ScriptCall) {
         let host = &mut self.nodes[node];
         if host.protocol.is_none() && !matches!(call, ScriptCall::Pause(_)) {
             return;

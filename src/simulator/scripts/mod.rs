@@ -2,7 +2,8 @@
 //!
 //! Their nodes have the daemon's [`ScriptLearner`], and their `process`es keep a real script's timing.
 
-mod process;
+pub(crate) mod backups;
+pub(crate) mod process;
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -278,11 +279,13 @@ impl Scripts {
     }
 }
 
-fn learner(manifest: &Manifest, base: &State) -> ScriptLearner<Pipe> {
+/// The node's side of a script that has just started.
+pub(crate) fn learner(manifest: &Manifest, base: &State) -> ScriptLearner<Pipe> {
     ScriptLearner::new(Pipe::new(base.layout().dim()), base.clone(), 1, manifest)
 }
 
-fn values(model: &State) -> Vec<f32> {
+/// All parameters and buffers of a model.
+pub(crate) fn values(model: &State) -> Vec<f32> {
     let mut values = vec![0.0; model.layout().dim()];
     let Ok(()) = write_agreed(model, 0, &mut values);
     values

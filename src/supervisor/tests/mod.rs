@@ -112,6 +112,17 @@ fn a_long_wait_for_founders_uses_up_none_of_the_wait_for_the_first_round() {
 }
 
 #[test]
+fn a_script_that_has_trained_alone_does_not_wait_for_founders_at_its_end() {
+    let mut story = Story::running(FOREGROUND);
+    let exiting = Standing { script: ScriptPhase::Exiting, ..Standing::default() };
+    for second in 0..100 {
+        story.now = seconds(second);
+        story.tell(Event::Node(Standing { awaits_founders: true, has_neighbor: true, ..exiting }));
+    }
+    assert_eq!(story.wait(), (21, Action::Order(ScriptOrder::KeepWeights)));
+}
+
+#[test]
 fn a_script_that_catches_a_signal_gets_a_run_for_its_next_training() {
     let mut story = Story::running(FOREGROUND);
     assert_eq!(story.tell(Event::Signal(Signal::Interrupt)), [Action::Forward(Signal::Interrupt)]);

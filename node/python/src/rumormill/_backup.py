@@ -19,6 +19,7 @@ from typing import Any
 
 import torch
 
+from ._leads import Leads
 from ._tensors import download, raw, whole
 from ._watch import warn
 from ._weights import Weights
@@ -53,12 +54,23 @@ class Backup:
         # The last copy of these weights. A newer one replaces it.
         self.file: str | None = None
         self.due = math.inf
+        self.leads = Leads(self.write_lead)
         self.is_dropped = False
         self.process = os.getpid()
 
     @property
     def is_needed(self) -> bool:
         return self.prefix is not None and self.unsent > self.usual
+
+    def note_checkpoint(self, unsent: int) -> None:
+        """The script has loaded weights that are not known to continue the run, with steps that the run may lack."""
+        self.unsent, self.is_of_run = unsent, False
+
+    def note_start(self, step: int, backlog: int) -> None:
+        """The script begins at this step of the run, which lacks `backlog` of its steps."""
+        self.step, self.is_of_run = step, True
+        self.unsent = self.leads.lead = backlog
+        self.resumed_step = step if backlog > 0 else 0
 
     def note_order(self, order: dict[str, Any], taken: int) -> None:
         """Notes what the run lacks at an order, which has come `taken` steps after the last cut."""
@@ -77,6 +89,7 @@ class Backup:
     def note_steps(self, steps: int, is_last: bool) -> None:
         """After the last step of its loop, a script may load other weights, or drop its model."""
         self.step, self.unsent = self.step + steps, self.unsent + steps
+        self.leads.note_steps(steps)
         # Ranks must gather sharded weights after the same step, and their clocks differ.
         if not self.is_needed or self.weights.is_sharded:
             return
@@ -90,12 +103,20 @@ class Backup:
     def before_replacing(self) -> None:
         """Other weights are about to replace these."""
         self.is_of_run, self.resumed_step = False, 0
+        if self.is_needed:
+            # This copy stays, so the lead needs no second one.
+            self.leads.lead = 0
         if self.is_needed and (path := self.write()):
             warn(
                 f"your script's weights have {self.unsent} steps that cannot reach the run, and it goes on from the "
                 f"run's weights; its own are in {path}"
             )
         self.file, self.unsent, self.due = None, 0, math.inf
+
+    def before_merging(self) -> None:
+        """The run's result is about to be merged into these weights."""
+        if self.prefix is not None:
+            self.leads.before_merging(self.step)
 
     def before_dropping(self) -> None:
         """The script frees its model. Its steps may still reach the run, so the user is not told yet."""
@@ -117,27 +138,38 @@ class Backup:
     def forget(self) -> None:
         """The script has no use for these weights any more, or they are saved."""
         self.file, self.unsent = None, 0
+        self.leads.at_end()
         self.release_signals()
 
     def write(self, keeps_file: Callable[[], bool] = lambda: False) -> str | None:
-        """Returns the path of the newest copy. A script must not fail because its copy does.
-
-        The node goes on only from files that are named after a step.
-        """
+        """Returns the path of the newest copy. The node goes on only from files whose name begins with `step`."""
         name = f"step-{self.step}" if self.is_of_run else f"replaced-{time.time_ns() // 10**6}"
-        path = f"{self.prefix}-{name}.safetensors"
-        try:
-            if self.is_dropped or keeps_file():
-                return self.file
-            self.show_own()
-            write_weights(self.weights, path if self.is_writer else None)
-        except (OSError, RuntimeError, ValueError, KeyError) as error:
-            warn(f"cannot save your script's weights to {path}: {error}")
+        path = self.path_of(name)
+        if not self.save(path, keeps_file):
             return self.file
         if path != self.file:
             self.remove()
         self.file = path if self.is_writer else None
         return self.file
+
+    def write_lead(self, name: str) -> str | None:
+        path = self.path_of(name)
+        return path if self.save(path, lambda: False) and self.is_writer else None
+
+    def path_of(self, name: str) -> str:
+        return f"{self.prefix}-{name}.safetensors"
+
+    def save(self, path: str, is_needless: Callable[[], bool]) -> bool:
+        """Returns whether it has saved the weights. A script must not fail because its copy does."""
+        try:
+            if self.is_dropped or is_needless():
+                return False
+            self.show_own()
+            write_weights(self.weights, path if self.is_writer else None)
+        except (OSError, RuntimeError, ValueError, KeyError) as error:
+            warn(f"cannot save your script's weights to {path}: {error}")
+            return False
+        return True
 
     def remove_earlier(self) -> None:
         """The run has got the weights with which this start has begun."""

@@ -6,7 +6,6 @@ import os
 import shutil
 import signal
 import socket
-import subprocess
 import sys
 import threading
 import traceback
@@ -20,8 +19,6 @@ from ._system import PROGRAM, interrupt, start_node
 
 # The exit code of a local run that was stopped before its end.
 STOPPED = 5
-# How long a node may take to end after an exception.
-END_WAIT_S = 40
 # Keywords that only the friend who starts a run needs. The others may pass them, too.
 OF_SHARE = {"members", "admission", "uses", "run", "train_on", "no_overlap", "no_orthogonalize", "evaluations"}
 # Keywords that people expect, and that only a loop of their own can have.
@@ -51,6 +48,7 @@ class Node:
         variables = dict(os.environ) | ({"RUMORMILL_TICKET": ticket} if ticket else {})
         self.process, self.connection = start_node([binary(), command, "--json", *arguments(flags), *last], variables)
         assert self.process.stdout and self.process.stderr
+        self.is_script, self.was_interrupted = last == ["--", "-"], False
         self.readers = ThreadPoolExecutor(2)
         self.output = self.readers.submit(read_result, self.process.stdout, on_ticket)
         self.message = self.readers.submit(show_progress, self.process.stderr)
@@ -62,6 +60,12 @@ class Node:
             return None
         return self.message.result() or f"rumormill has ended with code {code}; its last lines are above"
 
+    def stop(self) -> None:
+        """Lets the node stop with its model. It is asked only once, because a second interrupt would end it at once."""
+        if not self.was_interrupted:
+            self.was_interrupted = True
+            interrupt(self.process)
+
     def __enter__(self) -> "Node":
         return self
 
@@ -71,8 +75,11 @@ class Node:
                 # The node notices this, gives up its vote, and keeps the model so far under a name.
                 with suppress(OSError):
                     self.connection.shutdown(socket.SHUT_RDWR)
-                with suppress(subprocess.TimeoutExpired):
-                    self.process.wait(timeout=None if kind is None else END_WAIT_S)
+                # A node reads from a model only after a question, which it does not ask while it waits for others.
+                if kind is not None and not self.is_script:
+                    self.stop()
+                # Its supervisor limits this wait.
+                self.process.wait()
             finally:
                 self.process.kill()
         if kind is None and self.process.returncode in (-signal.SIGINT, 128 + signal.SIGINT):
@@ -96,7 +103,7 @@ def run(
         )
     with (
         Node(command, flags, ["--program=-"], ticket, on_ticket or print_ticket) as node,
-        passing_interrupts(node.process),
+        passing_interrupts(node),
         node.connection.makefile("rb") as questions,
         node.connection.makefile("wb", 0) as answers,
     ):
@@ -132,7 +139,7 @@ def arguments(flags: dict[str, Any]) -> Iterator[str]:
 
 
 @contextmanager
-def passing_interrupts(node: subprocess.Popen[str]) -> Iterator[None]:
+def passing_interrupts(node: Node) -> Iterator[None]:
     """The first interrupt lets the node stop with its model. The second one raises KeyboardInterrupt."""
     if threading.current_thread() is not threading.main_thread():
         yield
@@ -140,7 +147,7 @@ def passing_interrupts(node: subprocess.Popen[str]) -> Iterator[None]:
 
     def stop(*_: object) -> None:
         signal.signal(signal.SIGINT, signal.default_int_handler)
-        interrupt(node)
+        node.stop()
 
     before = signal.signal(signal.SIGINT, stop)
     try:

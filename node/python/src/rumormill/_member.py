@@ -26,6 +26,7 @@ from ._link import Alone, Channel, Link
 from ._looks import Looks
 from ._orthogonal import Orthogonalizer
 from ._recovery import WINDOW, Brake, Losses
+from ._round import Round
 from ._steps import RANGE_STEPS, RangeTest, StepCounter
 from ._tensors import assign
 from ._watch import Seeds, Watch, warn
@@ -382,7 +383,7 @@ class Member:
         if not is_ahead:
             # Its own checkpoint is not known to continue the run, but it may have steps that the run lacks.
             own_steps = self._length.resumed_at or self._weights.optimizer_steps()
-            backup.unsent, backup.is_of_run = own_steps - order["counted"], False
+            backup.note_checkpoint(own_steps - order["counted"])
         if order["offset"] is not None:
             numbers = self._node.model(order["offset"])
             self._node.group.spread(numbers)
@@ -393,8 +394,7 @@ class Member:
             torch.clear_autocast_cache()
         if is_ahead or order["offset"] is not None:
             self._may_lead = order["may_lead"]
-            backup.step, backup.unsent, backup.is_of_run = order["step"], order["backlog"], True
-            backup.resumed_step = order["step"] if is_ahead else 0
+            backup.note_start(order["step"], order["backlog"])
 
     def _give_up_first_weights(self, numbers: torch.Tensor, is_told: bool = True) -> None:
         """These numbers are about to replace the weights with which the script has started."""
@@ -435,8 +435,10 @@ class Member:
             print(f"note: the run is at step {order['step']}; {LATE_NOTE}", file=sys.stderr)
         if replaces and now.number == 1:
             self._give_up_first_weights(numbers)
-        elif replaces and not order["reset"]:
+        elif (replaces and not order["reset"]) or order.get("drops"):
             self._backup.before_replacing()
+        if not order["reset"]:
+            self._backup.before_merging()
         self._backup.note_order(order, 0 if replaces else now.taken)
         self._weights.thaw(order["frozen"])
         self._fragments.settle()
@@ -473,6 +475,7 @@ class Member:
             self._backup.note_order(order, self._round.taken)
         if not order.get("is_own"):
             self._backup.before_replacing()
+            self._backup.before_merging()
 
     def _note_given(self) -> None:
         if self._loads:
@@ -545,54 +548,3 @@ class Member:
                 "your script evaluates and saves its own weights while the agreed model lacks many of its steps"
             )
         return None
-
-
-class Round:
-    """A member's steps since its last cut."""
-
-    def __init__(self) -> None:
-        # The order to train, from its merge to its cut.
-        self.order: dict[str, Any] | None = None
-        # With an order, the member cuts after `due` steps. Without one, it waits after `ahead` steps.
-        self.number, self.taken, self.due, self.ahead = 0, 0, 0, 0
-        # The steps from the last cut to the end of the run, and whether the node has told them yet.
-        self.left, self.is_limited = 0, False
-        # Those of `taken` that an earlier start of the script has taken.
-        self.untimed = 0
-        # Whether the node can release the script, and whether the agreed model lacks the steps since the last order.
-        self.releases, self.is_stale = False, False
-        # Whether a script that ends its loop waits for the next order.
-        self.waits = True
-        # When the steps began, if there had been no waits, and the CPU time in which weights were copied.
-        self.began, self.copying = time.monotonic(), 0.0
-
-    def open(self, order: dict[str, Any]) -> None:
-        # Weights that replace the member's own undo its steps so far.
-        due = order["steps"] + (0 if order["add"] else self.taken)
-        self.order, self.number, self.due, self.left = order, self.number + 1, min(due, order["left"]), order["left"]
-        self.releases, self.is_stale, self.waits, self.is_limited = order["releases"], False, True, True
-
-    def go_ahead(self, order: dict[str, Any]) -> None:
-        """The next round is late."""
-        self.ahead, self.is_stale, self.waits = (
-            order["steps"],
-            order.get("stands_still", True),
-            order.get("waits", True),
-        )
-        if "limit" in order:
-            self.left = min(self.left, order["limit"]) if self.is_limited else order["limit"]
-            self.ahead, self.is_limited = self.left, True
-
-    def seconds(self, steps: int, now: float) -> float:
-        """How long this number of its steps has taken, at the pace of those that it has timed."""
-        seconds = max(now - self.began, 0)
-        if steps == self.taken and not self.untimed:
-            return seconds
-        # The first step has begun before the run.
-        return seconds * max(steps - 1, 1) / max(self.taken - self.untimed - 1, 1)
-
-    def close(self) -> None:
-        assert self.order
-        self.left -= self.taken
-        self.ahead = min(self.order["ahead"], self.left)
-        self.order, self.taken, self.untimed, self.began, self.copying = None, 0, 0, time.monotonic(), 0.0

@@ -120,7 +120,7 @@ def minimize(
         answer = {"x": start["values"], "calls": 0, "dropped": 0}
         with (
             Node(command, flags, ["--minimize=-", "--", *worker], ticket, on_ticket or print_ticket) as node,
-            passing_interrupts(node.process),
+            passing_interrupts(node),
         ):
             # If the node has ended, it has said why.
             with suppress(ConnectionError), node.connection.makefile("rb") as lines:

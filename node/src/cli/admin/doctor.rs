@@ -1,5 +1,6 @@
 //! `rumormill doctor`: checks what a node needs from its machine and its network.
 
+mod finding;
 mod script;
 mod survey;
 
@@ -11,20 +12,21 @@ use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 use anyhow::{Context, Result};
 use libp2p::{Multiaddr, PeerId};
 
-use crate::cli::common::directory::{directory_or_default, home};
-use crate::cli::common::visit::runs_nearby;
-use crate::cli::common::which_run::existing_directory;
-use crate::cli::runtime;
+use crate::cli::which_run::existing_directory;
 use crate::config::address;
 use crate::config::run_file::RunFile;
 use crate::daemon::report::api::{Answer, Request};
 use crate::daemon::report::control::ask;
+use crate::daemon::runtime;
+use crate::member::directory::{directory_or_default, home};
+use crate::member::visit::runs_nearby;
 use crate::net::{
     Network, NetworkConfig, NetworkEvent, Reach, ip_of, reach, reservation_hint, usable_here,
 };
 use crate::storage::file::write_atomically;
 use crate::storage::identity::{DirectoryLock, Identity};
 use crate::storage::port::{free_port, kept_port};
+use finding::Finding;
 use survey::Findings;
 
 /// The first of December 2026, in Unix time. A clock that shows an earlier time is wrong.
@@ -65,9 +67,6 @@ pub(crate) struct DoctorArgs {
     #[arg(last = true, value_name = "SCRIPT", conflicts_with_all = ["compare", "peer"])]
     script: Vec<String>,
 }
-
-/// What a check has found: what is fine, or what is wrong and the remedy.
-type Finding = Result<String, String>;
 
 /// Runs the command.
 pub(crate) fn run(args: &DoctorArgs) -> Result<u8> {

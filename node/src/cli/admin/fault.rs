@@ -4,7 +4,7 @@ use anyhow::Result;
 use rumormill::fault::{Fault, FaultKind};
 
 use crate::cli::admin::status::ask;
-use crate::cli::common::which_run::existing_directory;
+use crate::cli::which_run::existing_directory;
 use crate::console::usage;
 use crate::daemon::report::api::Request;
 

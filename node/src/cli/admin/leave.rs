@@ -2,7 +2,7 @@
 
 use anyhow::{Context, Result};
 
-use crate::cli::common::which_run::existing_directory;
+use crate::cli::which_run::existing_directory;
 use crate::daemon::report::api::Request;
 use crate::daemon::report::control;
 

@@ -3,16 +3,19 @@
 use anyhow::Result;
 
 use crate::cli::admin::resume::{Stopped, stopped};
-use crate::cli::common::directory::home;
 use crate::console::{model_name, print};
 use crate::daemon::report::api::{Answer, Request};
 use crate::daemon::report::control::ask;
+use crate::driver::{WaitingCommand, waiting_commands};
+use crate::member::directory::home;
 use crate::storage::running;
 
 /// Runs `rumormill list`.
 pub(crate) fn run() -> Result<u8> {
-    let nodes = running::nodes(&home()?);
-    if nodes.is_empty() {
+    let waiting = waiting_commands(&home()?);
+    let mut nodes = running::nodes(&home()?);
+    nodes.retain(|(_, process)| waiting.iter().all(|command| command.process != *process));
+    if nodes.is_empty() && waiting.is_empty() {
         say!("no node runs; `rumormill start` runs one in the background");
     }
     for (directory, process) in nodes {
@@ -30,6 +33,9 @@ pub(crate) fn run() -> Result<u8> {
             _ => "does not answer".into(),
         };
         print(&format!("{}  process {process}  {state}\n", directory.display()))?;
+    }
+    for WaitingCommand { directory, process, wait } in waiting {
+        print(&format!("{}  process {process}  {wait}\n", directory.display()))?;
     }
     let stopped = stopped(&home()?);
     for Stopped { directory, file, is_finished } in &stopped {

@@ -5,7 +5,7 @@ use std::path::Path;
 use anyhow::Result;
 
 use crate::cli::admin::status::ask;
-use crate::cli::common::which_run::existing_directory;
+use crate::cli::which_run::existing_directory;
 use crate::console::report;
 use crate::daemon::report::api::{Answer, MemberLine, Request};
 use crate::daemon::report::members;

@@ -7,10 +7,10 @@ use std::time::Duration;
 use anyhow::{Context, Result};
 use libp2p::{Multiaddr, PeerId};
 
-use crate::cli::common::directory::home;
-use crate::cli::runtime;
 use crate::config::address;
 use crate::config::amount::Rate;
+use crate::daemon::runtime;
+use crate::member::directory::home;
 use crate::net::{Reach, RelayEvent, RelayServer, reach, usable_here};
 use crate::storage::identity::{DirectoryLock, Identity};
 
@@ -59,7 +59,7 @@ pub(crate) fn run(args: &RelayArgs) -> Result<u8> {
         )?;
         tokio::select! {
             served = serve(relay) => served,
-            () = crate::cli::common::signal::signal() => Ok(()),
+            () = crate::cli::signal::signal() => Ok(()),
         }
     })?;
     Ok(0)

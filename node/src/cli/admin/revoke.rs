@@ -8,12 +8,12 @@ use rumormill::base::keys::{Keys, Scheme};
 use rumormill::consensus::ticket::Revocation;
 
 use crate::cli::admin::peers::members_of;
-use crate::cli::common::directory::directory_or_default;
 use crate::config::run_file::RunFile;
 use crate::config::ticket::TicketLine;
 use crate::daemon::report::api::Request;
 use crate::daemon::report::control::ask;
 use crate::daemon::report::members::Contribution;
+use crate::member::directory::directory_or_default;
 use crate::storage::file::command_for;
 use crate::storage::file::newest;
 use crate::storage::identity::{FILE_NAME, Identity, name_of, node_of};

@@ -8,12 +8,11 @@ use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result};
-use clap::Parser;
 
-use crate::cli::Cli;
-use crate::cli::common::directory::home;
-use crate::cli::train::join::TICKET_VARIABLE;
+use crate::cli::line::NodeCommand;
 use crate::console::print;
+use crate::member::command_line::{CRASHES, TICKET_VARIABLE, take_ticket};
+use crate::member::directory::home;
 use crate::storage::running;
 use crate::system::create_private_folder;
 
@@ -50,16 +49,15 @@ pub(crate) fn run(args: &StartArgs) -> Result<u8> {
     {
         arguments.insert(0, "--".into());
     }
-    let line = [OsString::from("rumormill"), args.command.clone().into()]
-        .into_iter()
-        .chain(arguments.clone());
+    let words = std::iter::once(args.command.clone().into()).chain(arguments.clone());
     // If the line is wrong, the node says so, and ends at once.
-    if let Ok(Cli { command: crate::cli::Command::Join(join), .. }) = Cli::try_parse_from(line) {
-        command.envs(join.take_ticket(&mut arguments).map(|ticket| (TICKET_VARIABLE, ticket)));
+    if let Ok(NodeCommand::Join(join)) = NodeCommand::parse(words) {
+        let ticket = take_ticket(&join.ticket, &mut arguments);
+        command.envs(ticket.map(|ticket| (TICKET_VARIABLE, ticket)));
     }
     command.arg(&args.command).args(arguments).stdin(Stdio::null());
     command.stdout(log.as_file().try_clone()?).stderr(log.as_file().try_clone()?);
-    command.env(crate::cli::train::supervised::CRASHES, "");
+    command.env(CRASHES, "");
     let mut node = crate::system::spawn_detached(&mut command).context("cannot start the node")?;
     let Some(directory) = follow(&mut node, log.reopen()?, &home, args.command == "share")? else {
         return Ok(node.wait()?.code().map_or(1, |code| code as u8));

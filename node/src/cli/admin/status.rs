@@ -2,9 +2,9 @@
 
 use std::path::Path;
 
-use anyhow::{Context, Result};
+use anyhow::{Result, anyhow};
 
-use crate::cli::common::which_run::existing_directory;
+use crate::cli::which_run::existing_directory;
 use crate::config::run_file::RunFile;
 use crate::console::report;
 use crate::daemon::report::api::{Answer, Request};
@@ -12,8 +12,11 @@ use crate::daemon::report::control;
 use crate::daemon::report::history::Point;
 use crate::daemon::report::members;
 use crate::daemon::report::view::Measure;
-use crate::storage::file::command_for;
-use crate::storage::file::newest;
+use crate::daemon::report::waiting::WaitLine;
+use crate::driver::waiting_commands;
+use crate::member::directory::home;
+use crate::member::save::has_ended;
+use crate::storage::file::{command_for, newest, oldest};
 
 /// Show the status of a running node.
 #[derive(Clone, Debug, clap::Args)]
@@ -45,8 +48,23 @@ pub(crate) fn run(args: &StatusArgs) -> Result<u8> {
         Ok(Answer::Status(status)) => report(args.json, &status, &status.to_text()),
         Ok(Answer::Refused { reason }) => anyhow::bail!("{reason}"),
         Ok(_) => anyhow::bail!("the node sent no status; it may have another version"),
-        Err(error) => last_status(&directory, args.json).with_context(|| format!("{error:#}")),
+        Err(error) => {
+            let wait = wait_of_command(&directory);
+            last_status(&directory, wait.as_ref(), args.json).map_err(|cause| match wait {
+                Some(wait) => {
+                    anyhow!("no node runs with {} yet; its command is {wait}", directory.display())
+                }
+                None => cause.context(format!("{error:#}")),
+            })
+        }
     }
+}
+
+/// What the command of a data directory waits for, if it runs without a node.
+fn wait_of_command(directory: &Path) -> Option<WaitLine> {
+    let directory = dunce::canonicalize(oldest(directory)).ok()?;
+    let mut commands = waiting_commands(&home().ok()?).into_iter();
+    commands.find(|command| command.directory == directory).map(|command| command.wait)
 }
 
 /// Runs `rumormill status --check`.
@@ -81,8 +99,8 @@ fn check(directory: &Path) -> Result<u8> {
     Ok(code)
 }
 
-/// Prints how far a node came that is not running.
-fn last_status(directory: &Path, json: bool) -> Result<u8> {
+/// Prints how far a node came that is not running, and the `wait` of its command if that still runs.
+fn last_status(directory: &Path, wait: Option<&WaitLine>, json: bool) -> Result<u8> {
     let directory = newest(directory);
     let file = RunFile::read(&directory.join("run.toml"))?;
     let history = std::fs::read_to_string(directory.join("metrics.jsonl"))?;
@@ -93,24 +111,22 @@ fn last_status(directory: &Path, json: bool) -> Result<u8> {
 
     let object = serde_json::json!({
         "running": false, "round": last.step, "rounds": rounds,
-        "accuracy": last.accuracy, "loss": last.loss,
+        "accuracy": last.accuracy, "loss": last.loss, "wait": wait,
     });
     let members = members::kept(&directory).unwrap_or_default().into_iter();
     let steps = members.filter_map(|line| line.own.steps).max().filter(|_| file.run.has_scripts());
     let progress =
         steps.map_or(format!("round {}{of_rounds}", last.step), |steps| format!("{steps} steps"));
     let text = format!(
-        "{}: {progress}, {}\nno node runs with {}\n",
-        if last.finished
-            || crate::cli::train::save::has_ended(&directory)
-            || (last.step >= rounds && steps.is_none())
-        {
+        "{}: {progress}, {}\nno node runs with {}{}\n",
+        if last.finished || has_ended(&directory) || (last.step >= rounds && steps.is_none()) {
             "finished"
         } else {
             "stopped"
         },
         Measure::new(&file.run.model).quality(last.accuracy, last.loss),
-        directory.display()
+        directory.display(),
+        wait.map(|wait| format!("; its command is {wait}")).unwrap_or_default()
     );
     report(json, &object, &text)
 }

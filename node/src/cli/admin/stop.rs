@@ -6,12 +6,13 @@ use std::time::{Duration, Instant};
 use anyhow::{Result, bail, ensure};
 
 use crate::cli::admin::start::PAUSE;
-use crate::cli::common::directory::home;
 use crate::config::busy::busy;
 use crate::console::usage;
 use crate::daemon::report::api::{Answer, Request};
 use crate::daemon::report::control::ask;
-use crate::storage::file::newest;
+use crate::driver::{WaitingCommand, waiting_commands};
+use crate::member::directory::home;
+use crate::storage::file::{newest, oldest};
 use crate::storage::identity::DirectoryLock;
 use crate::storage::running;
 
@@ -32,7 +33,7 @@ pub(crate) struct StopArgs {
 pub(crate) fn run(args: &StopArgs) -> Result<u8> {
     let directories = match args.data_dir.as_ref().filter(|_| !args.all) {
         Some(directory) => vec![directory.clone()],
-        None => running::nodes(&home()?).into_iter().map(|(directory, _)| directory).collect(),
+        None => processes(&home()?).into_iter().map(|(directory, _)| directory).collect(),
     };
     match directories.len() {
         0 => say!("no node runs"),
@@ -44,9 +45,11 @@ pub(crate) fn run(args: &StopArgs) -> Result<u8> {
         _ => {}
     }
     for directory in directories {
-        if let Answer::Refused { reason } =
-            ask(&directory, &Request::Stop).or_else(|error| signal(&directory).ok_or(error))?
-        {
+        let (answer, signalled) = match ask(&directory, &Request::Stop) {
+            Ok(answer) => (answer, None),
+            Err(error) => (Answer::Done, Some(signal(&directory).ok_or(error)?)),
+        };
+        if let Answer::Refused { reason } = answer {
             bail!(
                 "the node of {} refuses ({reason}); stop it with Ctrl-C or `kill`",
                 directory.display()
@@ -54,7 +57,9 @@ pub(crate) fn run(args: &StopArgs) -> Result<u8> {
         }
         let asked = Instant::now();
         busy("waiting for the node to write its model", || {
-            while DirectoryLock::acquire(&newest(&directory)).is_err() {
+            while DirectoryLock::acquire(&newest(&directory)).is_err()
+                || signalled.is_some_and(is_waiting)
+            {
                 ensure!(
                     asked.elapsed() < STOP_WAIT,
                     "the node of {} does not stop; `kill -9` loses nothing",
@@ -69,10 +74,26 @@ pub(crate) fn run(args: &StopArgs) -> Result<u8> {
     Ok(0)
 }
 
-/// Ends a member whose node is not running, because its script is being started again. `None` if there is none.
-fn signal(directory: &Path) -> Option<Answer> {
-    let directory = dunce::canonicalize(newest(directory)).ok()?;
-    let (_, process) =
-        running::nodes(&home().ok()?).into_iter().find(|(own, _)| *own == directory)?;
-    crate::system::end_process(process).then_some(Answer::Done)
+/// The data directories and processes of the running nodes, and of the commands that wait without a node.
+fn processes(home: &Path) -> Vec<(PathBuf, u32)> {
+    let mut all = running::nodes(home);
+    for WaitingCommand { directory, process, .. } in waiting_commands(home) {
+        if all.iter().all(|(_, listed)| *listed != process) {
+            all.push((directory, process));
+        }
+    }
+    all
+}
+
+/// Ends a command whose node is not running, as between two trainings. Returns its process, if there is one.
+fn signal(directory: &Path) -> Option<u32> {
+    let directory = dunce::canonicalize(oldest(directory)).ok()?;
+    let mut all = processes(&home().ok()?).into_iter();
+    let (_, process) = all.find(|(listed, _)| oldest(listed) == directory)?;
+    crate::system::end_process(process).then_some(process)
+}
+
+fn is_waiting(process: u32) -> bool {
+    let commands = home().map(|home| waiting_commands(&home)).unwrap_or_default();
+    commands.iter().any(|command| command.process == process)
 }

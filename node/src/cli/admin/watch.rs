@@ -5,10 +5,10 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{Result, bail};
 
-use crate::cli::common::terminal::show;
-use crate::cli::common::which_run::existing_directory;
+use crate::cli::which_run::existing_directory;
 use crate::daemon::report::api::{Answer, Request};
 use crate::daemon::report::control::ask;
+use crate::daemon::report::terminal::show;
 use crate::daemon::report::view::RunView;
 
 /// Show a running node in the terminal: loss, accuracy, members, and what it waits for. Press q to leave; the node goes on

@@ -6,19 +6,10 @@ mod topics;
 use clap::{Arg, Command};
 
 pub(super) use reference::reference;
-use topics::{COMMANDS, FLAG_GROUPS, Topic, USUAL_FLAGS};
+use topics::{COMMANDS, EXIT_CODES, FLAG_GROUPS, Topic, USUAL_FLAGS, topic_of};
 
 /// The widest line of a help, in characters.
 const WIDTH_MAX: usize = 100;
-
-const EXIT_CODES: &str = "Exit codes:
-  0  success
-  1  failure
-  2  wrong usage
-  3  honest nodes disagree, or the end was not certified
-  4  no peer could be reached
-  5  a local run was stopped before its end
-  6  training has failed: the model is worse than its base model, or far from what trials reached";
 
 /// The program with the help of `--help`.
 pub(super) fn full(program: Command) -> Command {
@@ -28,7 +19,7 @@ pub(super) fn full(program: Command) -> Command {
         .max_term_width(WIDTH_MAX)
         .help_template(template(&format!("{commands}Options:\n{{options}}{{after-help}}")))
         .after_help(EXIT_CODES)
-        .mut_subcommands(|command| match topic(&command) {
+        .mut_subcommands(|command| match topic_of(&command) {
             Some(topic) => grouped(command).after_help(examples(topic)),
             None => command,
         })
@@ -51,7 +42,7 @@ pub(super) fn brief(program: Command) -> Command {
         .max_term_width(WIDTH_MAX)
         .help_template(template(&commands))
         .mut_args(|flag| flag.hide(true))
-        .mut_subcommands(|command| match topic(&command) {
+        .mut_subcommands(|command| match topic_of(&command) {
             Some(topic) => shortened(command, topic.usual)
                 .about(topic.summary)
                 .after_help(format!("{}\n\n--help has all flags and details.", examples(topic))),
@@ -61,14 +52,6 @@ pub(super) fn brief(program: Command) -> Command {
 
 fn template(commands: &str) -> String {
     format!("{{about}}\n\n{{usage-heading}} {{usage}}\n\n{commands}")
-}
-
-fn topics() -> impl Iterator<Item = &'static Topic> {
-    COMMANDS.iter().flat_map(|(_, topics)| *topics)
-}
-
-fn topic(command: &Command) -> Option<&'static Topic> {
-    topics().find(|topic| topic.name == command.get_name())
 }
 
 /// A line for each command.

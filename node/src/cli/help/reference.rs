@@ -2,8 +2,7 @@
 
 use clap::{Arg, Command};
 
-use super::topics::{COMMANDS, FLAG_GROUPS};
-use super::{EXIT_CODES, topic};
+use super::topics::{COMMANDS, EXIT_CODES, FLAG_GROUPS, topic_of};
 
 const HEAD: &str = "<!-- Generated: rumormill reference > node/docs/reference/commands.md -->
 # Commands and flags
@@ -37,7 +36,7 @@ fn section(command: &Command, parent: &str) -> String {
     let about = command.get_long_about().or(command.get_about()).map(ToString::to_string);
     let mut text =
         format!("\n### {name}\n\n{}.\n", about.unwrap_or_default().trim_end_matches('.'));
-    if let Some(topic) = topic(command).filter(|_| parent == "rumormill") {
+    if let Some(topic) = topic_of(command).filter(|_| parent == "rumormill") {
         let lines =
             topic.examples.iter().map(|line| format!("{name} {line}").trim_end().to_owned());
         text += &format!("\n```sh\n{}\n```\n", Vec::from_iter(lines).join("\n"));

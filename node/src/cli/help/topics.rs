@@ -194,3 +194,21 @@ pub(super) const FLAG_GROUPS: [(&str, &str); 11] = [
         "algorithm precision unit-ms exchange-factor margin penalty smoothness momentum trace",
     ),
 ];
+
+pub(super) const EXIT_CODES: &str = "Exit codes:
+  0  success
+  1  failure
+  2  wrong usage
+  3  honest nodes disagree, or the end was not certified
+  4  no peer could be reached
+  5  a local run was stopped before its end
+  6  training has failed: the model is worse than its base model, or far from what trials reached";
+
+pub(super) fn topics() -> impl Iterator<Item = &'static Topic> {
+    COMMANDS.iter().flat_map(|(_, topics)| *topics)
+}
+
+/// What the help says about a command.
+pub(super) fn topic_of(command: &clap::Command) -> Option<&'static Topic> {
+    topics().find(|topic| topic.name == command.get_name())
+}

@@ -115,7 +115,7 @@ impl Interrupts {
     fn new() -> Result<Interrupts> {
         let (is_answering, is_stopped) =
             (Arc::<AtomicBool>::default(), Arc::<AtomicBool>::default());
-        let runtime = crate::cli::runtime()?;
+        let runtime = crate::daemon::runtime()?;
         let (answering, stopped) = (Arc::clone(&is_answering), Arc::clone(&is_stopped));
         runtime.spawn(async move {
             while tokio::signal::ctrl_c().await.is_ok() {

@@ -8,11 +8,11 @@ use std::path::PathBuf;
 use anyhow::{Context, Result, bail};
 use serde_json::json;
 
-use crate::cli::common::which_run::existing_directory;
-use crate::cli::model::replay::Replayed;
+use crate::cli::which_run::existing_directory;
 use crate::console::report;
 use crate::daemon::report::api::{Answer, Request};
 use crate::daemon::report::control;
+use crate::member::replay::Replayed;
 use crate::storage::checkpoint::{self, path_in};
 use crate::storage::file::newest;
 use crate::storage::identity::DirectoryLock;

@@ -3,20 +3,17 @@
 use std::sync::Arc;
 
 use anyhow::{Context, Result, bail, ensure};
-use rumormill::data::Dataset;
 use rumormill::data::source::DataFormat;
-use rumormill::model::objective::{BLACK_BOX, Evaluation, Objective, Scratch, Split};
-use serde_json::json;
+use rumormill::model::objective::{BLACK_BOX, Objective, Scratch, Split};
 
-use crate::cli::common::directory::home;
-use crate::cli::common::which_run::fitting;
 use crate::cli::model::models::description;
-use crate::cli::model::replay::{ModelSource, model};
+use crate::cli::model::source::{ModelSource, model};
+use crate::cli::which_run::fitting;
 use crate::config::busy::busy;
 use crate::console::report;
 use crate::daemon::compute::FinalModel;
-use crate::daemon::report::classes::ClassReport;
-use crate::daemon::report::view::Measure;
+use crate::member::directory::home;
+use crate::member::export::describe;
 use crate::storage::file::newest;
 use crate::storage::log::LOG_NAME;
 use crate::storage::models::{self, HeldOut, KeptModel, MODEL};
@@ -121,34 +118,4 @@ fn kept_model(args: &EvalArgs) -> Result<Option<KeptModel>> {
         |kept: &KeptModel| kept.about.held_out.is_some() || kept.about.model == BLACK_BOX;
     let last = models::kept(&home()?).into_iter().find(is_meant);
     Ok(last.filter(|kept| changed(kept.path.join(MODEL)) > node))
-}
-
-/// The quality of a model of this kind on some rows of a dataset, which have this name.
-pub(crate) fn describe(
-    name: &str,
-    dataset: &Dataset,
-    kind: &str,
-    model: &FinalModel<'_>,
-) -> HeldOut {
-    let FinalModel { state, test, round, .. } = *model;
-    let Evaluation { loss, accuracy, count, .. } = *test;
-    let confusion = ClassReport::new(&dataset.class_names, &test.confusion);
-    let rmse = dataset.target.map(|(scale, _)| loss.sqrt() / scale);
-    let mut object = json!({
-        "data": name, "rows": count, "loss": loss, "accuracy": accuracy,
-        "round": round, "state_hash": hex::encode(state.hash()),
-    });
-    if let Some(rmse) = rmse {
-        object["rmse"] = json!(rmse);
-    }
-    if let Some(confusion) = &confusion {
-        object["per_class"] = json!(confusion);
-    }
-    let text = format!(
-        "{name}: {} over {count} rows, after {round} rounds\n{}{}",
-        Measure::new(kind).quality(accuracy, loss),
-        rmse.map(|rmse| format!("root mean square error: {rmse:.4}\n")).unwrap_or_default(),
-        confusion.map(|confusion| confusion.to_text()).unwrap_or_default(),
-    );
-    HeldOut { object, text }
 }

@@ -3,19 +3,16 @@
 use std::path::{Path, PathBuf};
 
 use anyhow::Result;
-use rumormill::data::Dataset;
 use rumormill::model::objective::ModelSpec;
-use rumormill::model::params::State;
 
-use crate::black_box;
-use crate::cli::common::which_run::existing_directory;
-use crate::cli::model::replay::{ModelSource, model};
-use crate::config::run_file::RunFile;
+use crate::cli::model::source::{ModelSource, model};
+use crate::cli::which_run::existing_directory;
 use crate::config::script::fixed_file;
 use crate::console::usage;
 use crate::daemon::report::members;
+use crate::member::export::{export_folder, sigmas};
 use crate::storage::export;
-use crate::storage::file::{newest, write_atomically};
+use crate::storage::file::newest;
 
 /// A format of exported weights.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
@@ -37,33 +34,6 @@ pub(crate) struct ExportArgs {
     /// File to write; for a language model, a new folder (default: model.safetensors or model.onnx)
     #[arg(long, value_name = "PATH")]
     out: Option<PathBuf>,
-}
-
-/// Writes the model of a run into a new folder. A language model gets its tokenizer, too.
-pub(crate) fn export_folder(
-    folder: &Path,
-    file: &RunFile,
-    dataset: &Dataset,
-    round: u64,
-    state: &State,
-    members: Option<String>,
-) -> Result<()> {
-    if let ModelSpec::Language(spec) = file.run.model.parse()? {
-        let weights = file.node.inputs.weights.as_deref();
-        crate::config::language::export(weights, &spec, dataset, state, folder)?;
-        return members
-            .map_or(Ok(()), |json| write_atomically(&folder.join(members::FILE_NAME), json));
-    }
-    let (run, model) = (file.run.run_id().to_string(), file.run.model.clone());
-    let fixed = fixed_file(&file.node.inputs);
-    let origin = export::Provenance { run, round, model, fixed, members, sigmas: sigmas(file) };
-    export::write_folder(folder, &origin, dataset, state)?;
-    let table = origin.sigmas.and_then(|sigmas| black_box::table(state, &sigmas));
-    table.map_or(Ok(()), |table| write_atomically(&folder.join(black_box::PARAMETERS_NAME), table))
-}
-
-fn sigmas(file: &RunFile) -> Option<Vec<f64>> {
-    Some(file.run.black_box.as_ref()?.sigmas())
 }
 
 /// Runs `rumormill export`.

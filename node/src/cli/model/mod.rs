@@ -8,5 +8,5 @@ pub(crate) mod export;
 pub(crate) mod look;
 pub(crate) mod models;
 pub(crate) mod predict;
-pub(crate) mod replay;
+mod source;
 pub(crate) mod verify;

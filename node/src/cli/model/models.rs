@@ -1,14 +1,11 @@
 //! `rumormill models`: the models that runs have kept.
 
-use std::path::{Path, PathBuf};
-
 use anyhow::Result;
 use time::OffsetDateTime;
 
-use crate::cli::common::directory::home;
-use crate::config::run_args::RunArgs;
 use crate::console::model_name;
-use crate::storage::models::{KeptModel, MODEL, kept, remove};
+use crate::member::directory::home;
+use crate::storage::models::{KeptModel, kept, remove};
 
 /// List the models of earlier runs, the newest first, or remove some. `rumormill predict --model NAME` uses one. The last
 /// 100 are kept, if they need less than 2 GB. Results of black boxes have the same limits, and
@@ -45,25 +42,6 @@ pub(crate) fn run(args: &ModelsArgs) -> Result<u8> {
         models.iter().map(|entry| format!("{:width$}  {}\n", entry.name(), description(entry)));
     crate::console::print(&lines.collect::<String>())?;
     Ok(0)
-}
-
-/// The path of a model: a path, or the name of a kept one.
-pub(crate) fn named(model: &Path) -> PathBuf {
-    let kept = home().map(|home| kept(&home)).unwrap_or_default();
-    // A data folder may have the same name.
-    let is_model =
-        model.is_file() || [MODEL, "config.json"].iter().any(|name| model.join(name).is_file());
-    let found = kept.into_iter().find(|entry| !is_model && Path::new(&entry.name()) == model);
-    found.map_or(model.to_owned(), |entry| entry.path)
-}
-
-/// The same flags with the path of `--from`. An earlier language model becomes their `--weights`.
-pub(crate) fn with_earlier_model(args: &RunArgs) -> RunArgs {
-    let mut args = RunArgs { from: args.from.as_deref().map(named), ..args.clone() };
-    if let Some(folder) = args.from.take_if(|path| path.join("config.json").is_file()) {
-        args.inputs.weights = Some(folder.to_string_lossy().into_owned());
-    }
-    args
 }
 
 /// A model's data, kind, quality and date.

@@ -1,74 +1,34 @@
 //! `rumormill predict`: what a trained model says about other rows.
 
-use std::collections::BTreeSet;
 use std::io::Read;
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result, bail};
-use rumormill::data::cells::{Columns, canonical};
+use rumormill::data::cells::canonical;
 use rumormill::data::file::{DataFile, Found, Look};
-use rumormill::data::kind::DecimalMark;
 use rumormill::data::source::{Content, DIGITS, DataFormat, DataSource, is_idx_folder};
-use rumormill::data::{Features, ModelInput, Purpose, Values, excerpt, listed, printable, tabular};
+use rumormill::data::{Features, ModelInput, Purpose, Values, tabular};
 use tempfile::TempDir;
 
-use crate::cli::common::directory::home;
-use crate::cli::common::which_run::existing_directory;
-use crate::cli::model::export::export_folder;
-use crate::cli::model::models::{description, named};
-use crate::cli::model::replay::{self, ModelSource};
-use crate::config::inputs::YesOrNo;
+use crate::cli::model::models::description;
+use crate::cli::model::source::{self, ModelSource};
+use crate::cli::which_run::existing_directory;
 use crate::config::language::look;
 use crate::daemon::report::classes::ClassReport;
+use crate::member::directory::home;
+use crate::member::earlier_model::named;
+use crate::member::export::export_folder;
 use crate::storage::exported::{Exported, Prediction};
-use crate::storage::file::write_atomically;
 use crate::storage::log::LOG_NAME;
 use crate::storage::models;
 
+mod args;
+mod lines;
 #[cfg(feature = "language")]
 mod texts;
 
-/// Predict classes, numbers or texts with a trained model. The result is a line per row, as CSV.
-///
-/// A language model that was trained as a classifier gives classes. Any other one answers or continues each text.
-#[derive(Clone, Debug, clap::Args)]
-pub(crate) struct PredictArgs {
-    /// The model: a folder of --export, its file, a name that `rumormill models` lists, a data directory, or the folder of a language model
-    /// (default: the model of the last run that has not failed)
-    #[arg(long, value_name = "PATH")]
-    model: Option<PathBuf>,
-    /// Rows in a table or a .libsvm file, with or without labels, or - for standard input; or a folder of idx files, of which the held-out rows are used.
-    /// A language model reads texts from a table, or from the lines of a .txt file
-    #[arg(long)]
-    data: String,
-    /// Sheet of a workbook, by name or by number from 1 (default: the first visible one that has a table)
-    #[arg(long)]
-    sheet: Option<String>,
-    /// Whether the first line of the file names the columns (default: the file decides)
-    #[arg(long, value_name = "YES|NO")]
-    header: Option<YesOrNo>,
-    /// What separates the decimals of numbers: point (1,234.5) or comma (1.234,5) (default: the file decides)
-    #[arg(long, value_name = "MARK")]
-    decimal: Option<DecimalMark>,
-    /// Columns to leave out, by name or by number from 1, separated by commas. Needed if the file does not name them
-    #[arg(long, value_name = "COLUMNS", value_delimiter = ',')]
-    ignore_columns: Vec<String>,
-    /// Columns to copy into the result, such as an id, by name or by number from 1, separated by commas
-    #[arg(long, value_name = "COLUMNS", value_delimiter = ',')]
-    keep: Vec<String>,
-    /// The column with the texts for a language model: its name, or its number from 1
-    #[arg(long, value_name = "COLUMN")]
-    text_column: Option<String>,
-    /// Adapters for a language model that writes texts: the folder `adapter` of an export, or a LoRA folder of PEFT
-    #[arg(long, value_name = "DIR")]
-    adapter: Option<PathBuf>,
-    /// Maximum number of tokens that a language model writes per text
-    #[arg(long, value_name = "N", default_value_t = 128)]
-    max_tokens: usize,
-    /// File to write, instead of stdout
-    #[arg(long, value_name = "FILE")]
-    out: Option<PathBuf>,
-}
+pub(crate) use args::PredictArgs;
+use lines::{Lines, warn_of_unknown};
 
 /// Runs the command.
 pub(crate) fn run(args: &PredictArgs) -> Result<u8> {
@@ -145,7 +105,7 @@ const EXPORT_NAME: &str = "model";
 /// A temporary folder with an export of a node's certified model. The node may be running.
 fn exported(directory: &Path) -> Result<TempDir> {
     let source = ModelSource { data_dir: Some(directory.to_owned()), checkpoint: None };
-    let (file, prepared, id, state) = replay::model(&source)?;
+    let (file, prepared, id, state) = source::model(&source)?;
     let folder = tempfile::tempdir().context("cannot make a temporary folder")?;
     export_folder(
         &folder.path().join(EXPORT_NAME),
@@ -200,72 +160,6 @@ fn kept(args: &PredictArgs, rows: usize, look: Look<'_>) -> Result<Vec<Vec<Strin
     }
     let file = DataFile::open(Path::new(&args.data), look).context("--keep needs a table")?;
     tabular::cells(&file, &args.columns(), &args.keep, rows).with_context(|| args.data.clone())
-}
-
-impl PredictArgs {
-    /// How the file is read. An empty cell stands for the mean of the training rows, as the model knows it.
-    fn columns(&self) -> Columns {
-        let (sheet, text, ignored) =
-            (self.sheet.clone(), self.text_column.clone(), self.ignore_columns.clone());
-        Columns {
-            sheet,
-            text,
-            ignored,
-            decimal: self.decimal,
-            header: self.header.map(|answer| answer == YesOrNo::Yes),
-            ..Columns::default()
-        }
-    }
-}
-
-/// The result, as CSV.
-struct Lines(csv::Writer<Vec<u8>>);
-
-impl Default for Lines {
-    fn default() -> Lines {
-        Lines(csv::Writer::from_writer(Vec::new()))
-    }
-}
-
-impl Lines {
-    /// Adds a line. An apostrophe stands before a cell that a spreadsheet would compute, and no cell controls a terminal.
-    fn push<'a>(&mut self, cells: impl IntoIterator<Item = &'a str>) -> Result<()> {
-        let harmless = |cell: &str| {
-            let rest = cell.trim_start().strip_prefix(['=', '+', '-', '@']);
-            let is_formula = rest.is_some_and(|rest| rest.contains(char::is_alphanumeric))
-                && cell.trim().parse::<f64>().is_err();
-            format!("{}{}", if is_formula { "'" } else { "" }, printable(cell))
-        };
-        Ok(self.0.write_record(cells.into_iter().map(harmless))?)
-    }
-
-    /// Writes it to where the user wants it.
-    fn write(self, args: &PredictArgs) -> Result<()> {
-        let text = String::from_utf8(self.0.into_inner()?)?;
-        match &args.out {
-            Some(path) => write_atomically(path, text),
-            None => crate::console::print(&text),
-        }
-    }
-}
-
-/// Names the labels that are none of a model's classes.
-fn warn_of_unknown(classes: &[String], labels: &[String]) {
-    let known = BTreeSet::from_iter(classes.iter().map(|class| canonical(class)));
-    let unknown = Vec::from_iter(
-        labels.iter().filter(|label| !label.is_empty() && !known.contains(&canonical(label))),
-    );
-    if !unknown.is_empty() && !classes.is_empty() {
-        let names = |labels: BTreeSet<&String>| {
-            listed(labels.into_iter().map(|label| format!("{:?}", excerpt(label))))
-        };
-        say!(
-            "warning: {} rows count as wrong, because the model does not know their labels: {}; its classes are {}",
-            unknown.len(),
-            names(unknown.iter().copied().collect()),
-            names(classes.iter().collect())
-        );
-    }
 }
 
 /// The predictions, and the labels if the data have them.

@@ -8,9 +8,9 @@ use rumormill::base::id::RunId;
 use rumormill::protocol::Entry;
 use serde_json::json;
 
-use crate::cli::common::which_run::existing_directory;
-use crate::cli::model::replay::Replayed;
+use crate::cli::which_run::existing_directory;
 use crate::console::report;
+use crate::member::replay::Replayed;
 use crate::storage::checkpoint::{self, Checkpoint, path_in};
 use crate::storage::file::newest;
 use crate::storage::log;

@@ -1,21 +1,17 @@
 //! `rumormill node`: runs one node until the run is certified or the node is told to stop.
 
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
 
 use anyhow::Result;
-use rumormill::base::time::Time;
-use rumormill_supervisor::{Aftermath, Found, Outcome};
 
-use crate::cli::common::directory::check_new_folder;
-use crate::cli::train::launch::Launch;
-use crate::cli::train::member::{Member, after_end, with_script};
-use crate::cli::train::options::Options;
+use crate::cli::supervised;
 use crate::config::given::Given;
 use crate::config::inputs::Inputs;
 use crate::config::run_file::RunFile;
-use crate::driver::{Command, Preparation, Remote, ScriptCommand};
-use crate::script::Session;
+use crate::jobs::node::Node;
+use crate::member::directory::check_new_folder;
+use crate::member::launch::Launch;
+use crate::member::options::Options;
 
 /// Start a node. It finds other nodes, trains with them, and ends when the run is certified. Flags replace
 /// settings of the run file
@@ -48,42 +44,5 @@ pub(crate) fn run(args: &NodeArgs) -> Result<u8> {
         None => Launch::new(RunFile::read(run)?, Some(run.clone()), options)?,
     };
     inputs.put_into(&mut plan.file.node.inputs);
-    let words = inputs.training_script(Some(&plan.file.run));
-    let script = ScriptCommand::new(words, options.json);
-    super::supervised::run(
-        Node { member: Member::new(plan, options.clone()), script, stays: options.stay },
-        options.timeout,
-        false,
-    )
-}
-
-struct Node {
-    member: Member,
-    script: ScriptCommand,
-    stays: bool,
-}
-
-impl Command for Node {
-    fn prepare(&mut self, _: &Remote) -> Result<Preparation> {
-        let plan = &self.member.plan;
-        let ended = after_end(plan, &self.script.words, self.stays);
-        Ok(ended.unwrap_or_else(|| with_script(plan, self.script.clone())))
-    }
-
-    fn find_run(
-        &mut self,
-        sessions: &[Arc<Session>],
-        founders_wait: Time,
-        _: &Remote,
-    ) -> Result<Found> {
-        self.member.find_run(&sessions[0], founders_wait)
-    }
-
-    fn run_node(&mut self, sessions: &[Arc<Session>], remote: &Remote) -> Result<u8> {
-        self.member.run_node(sessions, remote)
-    }
-
-    fn report(&mut self, _: Outcome, _: Option<&anyhow::Error>) -> Result<Aftermath> {
-        Ok(self.member.aftermath())
-    }
+    supervised::run(Node::new(plan, inputs, options)?, options.timeout, false)
 }

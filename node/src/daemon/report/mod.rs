@@ -16,6 +16,7 @@ pub(crate) mod status;
 pub mod status_report;
 pub mod summary;
 pub(crate) mod tensorboard;
+pub(crate) mod terminal;
 mod uncounted;
 pub mod view;
 pub mod waiting;

@@ -192,9 +192,9 @@ impl Behaviour {
         self.wake();
     }
 
-    /// Whether any peer has a link.
-    pub(super) fn has_links(&self) -> bool {
-        self.peers.values().any(|peer| peer.link.is_some())
+    /// The peers that have a link.
+    pub(super) fn linked(&self) -> Vec<PeerId> {
+        self.peers.iter().filter(|(_, peer)| peer.link.is_some()).map(|(id, _)| *id).collect()
     }
 
     /// The link to a peer, without its round trip.
@@ -221,6 +221,12 @@ impl Behaviour {
         for connection in self.peers.values().flat_map(|peer| &peer.connections) {
             connection.outbox.finish();
         }
+    }
+
+    /// Lets new connections carry frames again, after [`finish`](Self::finish).
+    pub(super) fn resume(&mut self) {
+        self.finishing = false;
+        self.frames_in = 0;
     }
 
     fn link(&self, peer: &PeerId) -> Option<&Carrier> {

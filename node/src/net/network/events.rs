@@ -183,7 +183,7 @@ impl Network {
         }
     }
 
-    fn discover(&mut self, peer: PeerId, mut addresses: Vec<Multiaddr>) {
+    pub(super) fn discover(&mut self, peer: PeerId, mut addresses: Vec<Multiaddr>) {
         addresses.retain(is_dialable);
         addresses.truncate(ANNOUNCED_ADDRESSES_MAX);
         if peer != *self.swarm.local_peer_id() && !addresses.is_empty() {

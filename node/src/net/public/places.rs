@@ -83,6 +83,12 @@ impl Places {
         lookups.found.iter().map(circuit).collect()
     }
 
+    /// The ways to each peer that was looked up, through its nearest relay first.
+    pub(in crate::net) fn known_ways(&self) -> BTreeMap<PeerId, Vec<Multiaddr>> {
+        let ways = |lookups: &Lookups| lookups.found.iter().map(circuit).collect();
+        self.lookups.iter().map(|(peer, lookups)| (*peer, ways(lookups))).collect()
+    }
+
     /// Notes that a peer is reached.
     pub(in crate::net) fn on_reached(&mut self, peer: PeerId, now: Instant) {
         if let Some(lookups) = self.lookups.get_mut(&peer) {

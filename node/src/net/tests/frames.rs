@@ -124,6 +124,29 @@ async fn closing_delivers_what_was_queued() {
 }
 
 #[tokio::test]
+async fn a_paused_network_is_away_and_comes_back_at_the_same_address() {
+    for config in [tcp, quic] {
+        let (mut a, mut b) = pair(config).await;
+        let (id, address) = (a.id(), a.network.listen_addrs().remove(0));
+        a.network.send(b.id(), b"last".to_vec()).unwrap();
+        let hearing = async { (b.until(frame).await, b.until(disconnected).await) };
+        let ((is_drained, _), heard) = tokio::join!(a.network.pause(LIMIT), hearing);
+        assert!(is_drained && heard == (b"last".to_vec(), DownReason::Finished), "{heard:?}");
+
+        let idle = IdleNetwork::new(a.network);
+        b.network.dial(address.clone());
+        b.until(dial_failed).await;
+
+        let mut a = Node { network: idle.wake(Some("next".into())).await, seen: VecDeque::new() };
+        assert_eq!(a.network.counters().frames_in, 0);
+        b.network.dial(address);
+        assert_eq!(b.until_among(&mut [&mut a], connected).await, id);
+        b.network.send(id, b"first".to_vec()).unwrap();
+        assert_eq!(a.until_among(&mut [&mut b], frame).await, b"first");
+    }
+}
+
+#[tokio::test]
 async fn two_that_close_at_once_do_not_wait_for_each_other() {
     let (a, b) = pair(tcp).await;
     let (a, b) = tokio::join!(a.network.close(LIMIT), b.network.close(LIMIT));

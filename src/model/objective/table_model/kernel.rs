@@ -43,34 +43,39 @@ impl Sparse {
     }
 
     fn take_bytes(&mut self, bytes: &[u8], scale: f32) {
-        self.len = 0;
+        let positions = &mut self.positions[..=bytes.len()];
+        let values = &mut self.values[..=bytes.len()];
+        // A field would be stored and loaded again for each byte.
+        let mut len = 0;
+        let mut push = |first: usize, bytes: &[u8]| {
+            for (position, &byte) in (first..).zip(bytes) {
+                positions[len] = position as u32;
+                values[len] = scale * f32::from(byte);
+                // Without a branch, because the CPU could not predict it.
+                len += usize::from(byte != 0);
+            }
+        };
         let (words, rest) = bytes.as_chunks::<8>();
         for (word, bytes) in words.iter().enumerate() {
             // Zeros come in runs, so eight bytes are skipped at once.
             if u64::from_ne_bytes(*bytes) != 0 {
-                self.push_bytes(8 * word, bytes, scale);
+                push(8 * word, bytes);
             }
         }
-        self.push_bytes(8 * words.len(), rest, scale);
-    }
-
-    #[inline(always)]
-    fn push_bytes(&mut self, first: usize, bytes: &[u8], scale: f32) {
-        for (position, &byte) in (first..).zip(bytes) {
-            self.positions[self.len] = position as u32;
-            self.values[self.len] = scale * f32::from(byte);
-            // Without a branch, because the CPU could not predict it.
-            self.len += usize::from(byte != 0);
-        }
+        push(8 * words.len(), rest);
+        self.len = len;
     }
 
     fn take(&mut self, inputs: &[f32], counts: impl Fn(f32) -> bool) {
-        self.len = 0;
+        let positions = &mut self.positions[..=inputs.len()];
+        let values = &mut self.values[..=inputs.len()];
+        let mut len = 0;
         for (position, &value) in inputs.iter().enumerate() {
-            self.positions[self.len] = position as u32;
-            self.values[self.len] = value;
-            self.len += usize::from(counts(value));
+            positions[len] = position as u32;
+            values[len] = value;
+            len += usize::from(counts(value));
         }
+        self.len = len;
     }
 
     fn reserve(&mut self, columns: usize) {

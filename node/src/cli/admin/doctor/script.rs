@@ -7,7 +7,7 @@ use std::process::{Command, Stdio};
 
 use anyhow::{Context, Result};
 
-use super::Finding;
+use super::finding::Finding;
 use crate::script::{TRIAL, mirror, process};
 
 /// Number of lines that are shown of a script that has failed.

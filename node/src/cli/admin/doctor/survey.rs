@@ -6,7 +6,7 @@ use std::net::IpAddr;
 use libp2p::Multiaddr;
 use serde::{Deserialize, Serialize};
 
-use super::Finding;
+use super::finding::Finding;
 use crate::net::{Reach, ip_of, is_same_network, reach};
 
 /// Maximum length of a code. Decoding takes time by its square.

@@ -8,9 +8,8 @@ use anyhow::{Context, Result};
 use rustix::process::{Pid, Signal, kill_process};
 use serde::{Deserialize, Serialize};
 
-use crate::cli::common::signal::signal;
-use crate::cli::train::join::{JoinArgs, TICKET_VARIABLE};
-use crate::cli::train::supervised;
+use crate::cli::signal::signal;
+use crate::member::command_line::{CRASHES, TICKET_VARIABLE, take_ticket};
 use crate::storage::file::write_secret;
 
 /// The pause after a failure doubles from the first to the second. A process that has lasted as long begins anew.
@@ -58,9 +57,9 @@ impl ServiceJob {
     }
 
     /// Moves the words of a ticket out of the arguments, which all users of a machine can see.
-    pub(super) fn hide_ticket(&mut self, join: &JoinArgs) {
+    pub(super) fn hide_ticket(&mut self, ticket: &[String]) {
         self.environment.extend(
-            join.take_ticket(&mut self.arguments).map(|ticket| (TICKET_VARIABLE.into(), ticket)),
+            take_ticket(ticket, &mut self.arguments).map(|ticket| (TICKET_VARIABLE.into(), ticket)),
         );
     }
 
@@ -85,8 +84,8 @@ impl ServiceJob {
             .args(&self.arguments)
             .current_dir(&self.folder)
             .envs(&self.environment)
-            .env(supervised::CRASHES, "0");
-        crate::cli::runtime()?.block_on(async {
+            .env(CRASHES, "0");
+        crate::daemon::runtime()?.block_on(async {
             let (mut stop, mut pause) = (std::pin::pin!(signal()), PAUSE_MIN);
             loop {
                 let started = Instant::now();

@@ -8,9 +8,9 @@ mod manager;
 use std::path::PathBuf;
 
 use anyhow::{Context, Result, ensure};
-use clap::Parser;
+use clap::error::ErrorKind;
 
-use crate::cli::{Cli, Command, mistake};
+use crate::cli::line::{NodeCommand, mistake};
 use crate::config::inputs::Inputs;
 use crate::config::run_file::RunFile;
 use crate::console::{print, usage};
@@ -60,10 +60,11 @@ pub(crate) fn run(args: &ServiceArgs) -> Result<u8> {
 
 /// Checks a command now, because nobody watches it when it starts.
 fn job(line: &[String]) -> Result<ServiceJob> {
-    let parsed =
-        Cli::try_parse_from(std::iter::once("rumormill").chain(line.iter().map(String::as_str)));
-    let command = match parsed {
-        Ok(cli) => cli.command,
+    let command = match NodeCommand::parse(line.iter().map(Into::into)) {
+        Ok(command) => command,
+        Err(error) if error.kind() == ErrorKind::InvalidSubcommand => {
+            return Err(usage("a service runs node, join, share or relay"));
+        }
         Err(error) if !error.use_stderr() => error.exit(),
         Err(error) => {
             return Err(usage(mistake(&error.render().to_string()).replacen("error: ", "", 1)));
@@ -85,7 +86,7 @@ fn job(line: &[String]) -> Result<ServiceJob> {
         !(is_root && runs_code)
     };
     let options = match &command {
-        Command::Node(args) => {
+        NodeCommand::Node(args) => {
             let mut file = RunFile::read(&args.run)?;
             args.inputs.put_into(&mut file.node.inputs);
             if may_prepare(&file.node.inputs) {
@@ -93,41 +94,40 @@ fn job(line: &[String]) -> Result<ServiceJob> {
             }
             &args.options
         }
-        Command::Join(args) => {
+        NodeCommand::Join(args) => {
             args.target()?
                 .ok_or_else(|| usage("a service that joins needs a ticket or an address"))?;
-            job.hide_ticket(args);
+            job.hide_ticket(&args.ticket);
             &args.options
         }
-        Command::Share(args) if args.train_on => {
+        NodeCommand::Share(args) if args.train_on => {
             return Err(usage(
                 "--train-on would begin a new run at each start; give it once by hand",
             ));
         }
-        Command::Share(args) => {
+        NodeCommand::Share(args) => {
             if args.run.exists() {
                 let mut inputs = RunFile::read(&args.run)?.node.inputs;
                 args.settings.inputs.put_into(&mut inputs);
                 if may_prepare(&inputs) {
-                    crate::cli::train::share::existing(args)?;
+                    crate::jobs::share::existing(args)?;
                 }
             } else if args.settings.inputs.program.is_none()
                 && args.settings.inputs.script.is_empty()
             {
-                let settings = crate::cli::model::models::with_earlier_model(&args.settings);
+                let settings = crate::member::earlier_model::with_earlier_model(&args.settings);
                 settings.inputs.source(&settings.spec()?).load(&crate::config::language::look)?;
             }
             &args.options
         }
-        Command::Relay(_) => return Ok(job),
-        _ => return Err(usage("a service runs node, join, share or relay")),
+        NodeCommand::Relay(_) => return Ok(job),
     };
     if options.show.ui || options.export.is_some() {
         return Err(usage(
             "--ui and --export are not for services; use `rumormill watch` and `rumormill export`",
         ));
     }
-    if !options.stay && !matches!(command, Command::Share(_)) {
+    if !options.stay && !matches!(command, NodeCommand::Share(_)) {
         job.arguments.insert(1, "--stay".into());
     }
     Ok(job)

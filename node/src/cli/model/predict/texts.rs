@@ -10,10 +10,12 @@ use rumormill::data::file::{DataFile, FileFormat};
 use rumormill::data::text;
 use rumormill_language::{Conversations, Folder, Sampling, Trained};
 
-use super::{Lines, PredictArgs, warn_of_unknown};
+use super::args::PredictArgs;
+use super::lines::{Lines, warn_of_unknown};
 use crate::cli::model::chat::Writer;
 use crate::config::busy::busy;
 use crate::config::language::look;
+use crate::daemon::report::classes::ClassReport;
 
 /// Number of texts that are continued side by side.
 const BATCH: usize = 16;
@@ -57,7 +59,7 @@ pub(super) fn run(path: &Path, args: &PredictArgs) -> Result<u8> {
     if file.format != Some(FileFormat::Plain) && raw.labels.iter().any(|label| !label.is_empty()) {
         say!("{count} rows, accuracy {:.2} %", 100.0 * right as f64 / count as f64);
         if let Some(report) =
-            super::ClassReport::compare(&trained.labels, predicted.into_iter(), &raw.labels)
+            ClassReport::compare(&trained.labels, predicted.into_iter(), &raw.labels)
         {
             crate::console::write_stderr(&report.to_text());
         }

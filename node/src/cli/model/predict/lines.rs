@@ -1,0 +1,60 @@
+//! What `predict` prints.
+
+use std::collections::BTreeSet;
+
+use anyhow::Result;
+use rumormill::data::cells::canonical;
+use rumormill::data::{excerpt, listed, printable};
+
+use super::args::PredictArgs;
+use crate::storage::file::write_atomically;
+
+/// The result, as CSV.
+pub(super) struct Lines(csv::Writer<Vec<u8>>);
+
+impl Default for Lines {
+    fn default() -> Lines {
+        Lines(csv::Writer::from_writer(Vec::new()))
+    }
+}
+
+impl Lines {
+    /// Adds a line. An apostrophe stands before a cell that a spreadsheet would compute, and no cell controls a terminal.
+    pub(super) fn push<'a>(&mut self, cells: impl IntoIterator<Item = &'a str>) -> Result<()> {
+        let harmless = |cell: &str| {
+            let rest = cell.trim_start().strip_prefix(['=', '+', '-', '@']);
+            let is_formula = rest.is_some_and(|rest| rest.contains(char::is_alphanumeric))
+                && cell.trim().parse::<f64>().is_err();
+            format!("{}{}", if is_formula { "'" } else { "" }, printable(cell))
+        };
+        Ok(self.0.write_record(cells.into_iter().map(harmless))?)
+    }
+
+    /// Writes it to where the user wants it.
+    pub(super) fn write(self, args: &PredictArgs) -> Result<()> {
+        let text = String::from_utf8(self.0.into_inner()?)?;
+        match &args.out {
+            Some(path) => write_atomically(path, text),
+            None => crate::console::print(&text),
+        }
+    }
+}
+
+/// Names the labels that are none of a model's classes.
+pub(super) fn warn_of_unknown(classes: &[String], labels: &[String]) {
+    let known = BTreeSet::from_iter(classes.iter().map(|class| canonical(class)));
+    let unknown = Vec::from_iter(
+        labels.iter().filter(|label| !label.is_empty() && !known.contains(&canonical(label))),
+    );
+    if !unknown.is_empty() && !classes.is_empty() {
+        let names = |labels: BTreeSet<&String>| {
+            listed(labels.into_iter().map(|label| format!("{:?}", excerpt(label))))
+        };
+        say!(
+            "warning: {} rows count as wrong, because the model does not know their labels: {}; its classes are {}",
+            unknown.len(),
+            names(unknown.iter().copied().collect()),
+            names(classes.iter().collect())
+        );
+    }
+}

@@ -1,0 +1,106 @@
+//! A node's data directory at its start: its key, its log, and the files that the run needs there.
+
+use std::path::Path;
+
+use anyhow::Result;
+use rumormill::protocol::LogSource;
+
+use super::plan::Launch;
+use crate::config::data_files;
+use crate::config::language::look_for;
+use crate::config::prepared::Prepared;
+use crate::config::run_file::RunFile;
+use crate::config::script::FIXED_NAME;
+use crate::member::directory::{check_owner, check_run_file, keep_run_file, share_data};
+use crate::member::options::Options;
+use crate::member::replay::Replayed;
+use crate::member::rows;
+use crate::storage::file::write_atomically_with;
+use crate::storage::identity::Identity;
+use crate::storage::log::{self, LOG_NAME, Logged, Store, StoreError, Sync};
+use crate::storage::restored::{self, Note};
+use crate::storage::resume::ResumeError;
+
+/// A node's log, and where it comes from.
+pub(super) struct OpenLog {
+    pub(super) store: Store,
+    pub(super) entries: Vec<Logged>,
+    pub(super) source: LogSource,
+    /// The note that marks the data directory as this node's own.
+    pub(super) instance: Option<Note>,
+}
+
+/// Opens the log, and checks that it is that of this node and run. `--rejoin` sets it aside, and `--repair` cuts a damaged end off.
+pub(super) fn open_log(
+    directory: &Path,
+    file: &RunFile,
+    identity: &Identity,
+    sync: Sync,
+    args: &Options,
+) -> Result<OpenLog> {
+    let run = file.run.run_id();
+    if !directory.join(LOG_NAME).exists() {
+        check_run_file(directory, file)?;
+    } else if args.rejoin {
+        check_run_file(directory, file)?;
+        let aside = restored::set_history_aside(directory)?;
+        tracing::warn!(
+            "this node's history is in {} now; it fetches that of the other members",
+            aside.display()
+        );
+    }
+    let instance = restored::note(directory);
+    let source = match &instance {
+        _ if args.rejoin => LogSource::Dropped,
+        Some(note) if note.is_copy => LogSource::Copy,
+        _ => LogSource::Own,
+    };
+    if args.repair
+        && let Err(error) = Replayed::read(directory, false)
+        && let Some(ResumeError::Records { height, offset }) = error.downcast_ref()
+    {
+        let copy = log::cut_off(&directory.join(LOG_NAME), *offset)?;
+        tracing::warn!(
+            "records of height {height} are missing, so the log is dropped from there on; {} is a copy of the whole file",
+            copy.display()
+        );
+    }
+    let (store, entries) = match Store::open(directory, run, sync) {
+        Err(StoreError::Damaged { path, offset, problem }) if args.repair => {
+            let copy = log::cut_off(&path, offset)?;
+            tracing::warn!(
+                "{} was damaged at byte {offset} ({problem}): the rest is dropped and fetched from \
+                 peers; {} is a copy of the whole file",
+                path.display(),
+                copy.display()
+            );
+            Store::open(directory, run, sync)?
+        }
+        opened => opened?,
+    };
+    check_owner(directory, &entries, &file.run, identity)?;
+    check_run_file(directory, file)?;
+    Ok(OpenLog { store, entries, source, instance })
+}
+
+/// Keeps the run's file, what other nodes may fetch, and what exports and later starts need.
+pub(super) fn keep_files(plan: &Launch, prepared: &Prepared) -> Result<()> {
+    let Launch { file, directory, shares_data, .. } = plan;
+    keep_run_file(directory, file)?;
+    if let Some(fixed) = prepared.task.script().and_then(|session| session.fixed.as_ref()) {
+        write_atomically_with(&directory.join(FIXED_NAME), |file| {
+            Ok(std::io::copy(&mut std::fs::File::open(fixed)?, file).map(drop)?)
+        })?;
+    }
+    // Only files that fit the run replace the last copy.
+    let shared = match (shares_data, file.run.has_own_rows()) {
+        (true, _) => data_files::pack(&file.node.inputs, &look_for(&file.run))?,
+        (false, false) => data_files::pack_settings(&file.node.inputs)?,
+        (false, true) => None,
+    };
+    share_data(directory, shared)?;
+    if file.run.schema.is_some() {
+        rows::note_own(directory, &prepared.dataset)?;
+    }
+    Ok(())
+}

@@ -1,0 +1,98 @@
+//! What a node says at its end, and its exit code.
+
+use std::path::Path;
+
+use anyhow::Result;
+
+use crate::console::Unreachable;
+use crate::daemon::error::TWO_HISTORIES;
+use crate::daemon::report::members;
+use crate::daemon::report::summary::NodeSummary;
+use crate::daemon::report::view::Measure;
+use crate::daemon::setup::{Ending, NodeEnd};
+use crate::member::options::Options;
+use crate::member::save::report_failure;
+use crate::storage::file::command_for;
+
+/// Prints the last lines, and returns the exit code.
+pub(super) fn finish(
+    args: &Options,
+    model: &str,
+    directory: &Path,
+    outcome: &NodeEnd,
+) -> Result<u8> {
+    let status = &outcome.status_report.status;
+    let (all, is_told) = (&outcome.status_report.members, !args.with_parent);
+    let members = all.iter().filter(|_| is_told).map(|line| line.own.clone()).collect();
+    let line = NodeSummary { index: args.index, members, ..outcome.status_report.line.clone() };
+    if is_told && all.len() > 1 && all[0].own.steps.is_some() {
+        crate::console::write_stderr(&members::table(all));
+    }
+    let measure = Measure::new(model);
+    line.findings.iter().for_each(|finding| say!("warning: {}", finding.text));
+    if args.json {
+        crate::console::print(&(serde_json::to_string(&line)? + "\n"))?;
+    } else if let Some(steps) = status.steps {
+        // Stdout is the script's.
+        say!(
+            "the run is at {steps}; `{}` writes its model, {:.16}",
+            command_for("export", directory),
+            line.state_hash.as_deref().unwrap_or_default()
+        );
+    } else if outcome.ending == Ending::Certified {
+        crate::console::print(&format!(
+            "finished: {} rounds, {} member{}, model {}\n{}{}, \
+             {} {} here\n",
+            status.round,
+            status.members,
+            if status.members == 1 { "" } else { "s" },
+            line.state_hash.as_deref().unwrap_or_default(),
+            measure.rows(),
+            measure.quality(line.accuracy, line.loss),
+            line.probes,
+            if line.length.is_some_and(|length| length.pace.is_some()) {
+                "bytes of records made"
+            } else {
+                "projected gradients measured"
+            }
+        ))?;
+        if measure != Measure::Value {
+            say!(
+                "`{}` writes the model for PyTorch, and `{}` measures it",
+                command_for("export", directory),
+                command_for("eval", directory)
+            );
+        }
+    }
+    if !status.differing.is_empty() {
+        say!(
+            "error: {} of this run had another history than this node: {}. {TWO_HISTORIES}",
+            if status.differing.len() == 1 { "a member" } else { "members" },
+            status.differing.join(", ")
+        );
+        return Ok(3);
+    }
+    match outcome.ending {
+        Ending::Certified => Ok(line.failure.map_or(0, |failure| report_failure(failure, measure))),
+        Ending::Stopped => {
+            if !outcome.have_scripts_ended {
+                tracing::info!(
+                    "stopped in round {}; the same command goes on from there",
+                    status.round
+                );
+            }
+            Ok(line.failure.map_or(0, |failure| report_failure(failure, measure)))
+        }
+        Ending::Followed => Ok(0),
+        Ending::TimedOut if !outcome.has_met_peers && status.members != 1 => Err(Unreachable(
+            "no peer was reached in time; check that other nodes run with the same run.toml on \
+                 the same network, name one with --peer ADDRESS, or use `rumormill join`"
+                .into(),
+        )
+        .into()),
+        Ending::TimedOut => {
+            say!("error: time is up; still missing: {}", line.missing);
+            Ok(3)
+        }
+    }
+}

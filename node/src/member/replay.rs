@@ -1,0 +1,96 @@
+//! Rebuilds the model of a data directory from its checkpoint or its log.
+
+use std::path::Path;
+
+use anyhow::{Result, bail};
+use rumormill::base::keys::Keys;
+use rumormill::learner::Change;
+use rumormill::model::params::{State, Update};
+use rumormill::protocol::{Config, Protocol};
+
+use crate::config::prepared::{Prepared, cores};
+use crate::config::run_file::RunFile;
+use crate::member::rows;
+use crate::storage::checkpoint::{self, CheckpointId, path_in};
+use crate::storage::file::newest;
+use crate::storage::identity::Identity;
+use crate::storage::log;
+use crate::storage::records::Records;
+use crate::storage::resume::{ModelUpdate, begins_at, resume};
+
+/// A data directory whose log was replayed.
+pub(crate) struct Replayed {
+    pub(crate) file: RunFile,
+    pub(crate) prepared: Prepared,
+    pub(crate) id: CheckpointId,
+    pub(crate) state: State,
+    /// Entries of the log.
+    pub(crate) entries: usize,
+    /// Bytes of an unfinished entry at the end of the log.
+    pub(crate) unfinished: u64,
+    pub(crate) protocol: Protocol,
+}
+
+pub(crate) fn run_file(directory: &Path) -> Result<RunFile> {
+    if !directory.join("run.toml").is_file() {
+        bail!("{} is no data directory of a node: it has no run.toml", directory.display());
+    }
+    RunFile::read(&directory.join("run.toml"))
+}
+
+impl Replayed {
+    /// Replays the log of a directory. Starts from the directory's checkpoint, and takes certified verdicts, unless `whole` is set.
+    pub(crate) fn read(directory: &Path, whole: bool) -> Result<Replayed> {
+        let directory = &newest(directory);
+        let mut file = run_file(directory)?;
+        let (run, frames) = (file.run.run_id(), file.run.basis());
+        let (log, unfinished) = log::read(directory, run)?;
+        let prepared = rows::prepare(&mut file, directory)?;
+        let keys = Keys::from_seed(Identity::load_or_any(directory)?.seed());
+        let mut state = prepared.task.base.clone();
+        let kept = path_in(directory);
+        let base = &prepared.task.base;
+        let mut checkpoints = Vec::new();
+        if !whole && kept.exists() {
+            checkpoints.push(checkpoint::read(&kept, run, base)?.beyond(base));
+        }
+        if let Some(first) = begins_at(&log).map(|height| checkpoint::base_path(directory, height))
+            && first.exists()
+        {
+            checkpoints.push(checkpoint::read(&first, run, base)?.beyond(base));
+        }
+        let mut waiting: Vec<Update> = Vec::new();
+        let mut moves = |update: ModelUpdate| match update {
+            ModelUpdate::Add(beyond) => state.add(&beyond),
+            ModelUpdate::Apply(changes) => {
+                waiting.extend(Change::apply_records(&changes, &frames, &mut state, cores()));
+                // Several changes at a time need only one pass over the model.
+                if waiting.len() >= REPLAYED_TOGETHER {
+                    state.apply(&std::mem::take(&mut waiting));
+                }
+            }
+        };
+        let protocol = resume(
+            &file.run,
+            &keys,
+            &Config { rejudges: whole, ..Config::default() },
+            &log,
+            &Records::of(directory),
+            checkpoints,
+            &mut moves,
+        )?;
+        state.apply(&waiting);
+        let height = protocol.certified();
+        let id = CheckpointId {
+            run,
+            height,
+            round: height * u64::from(file.run.rounds_per_height),
+            chain: protocol.digest(),
+        };
+        let entries = log.len();
+        Ok(Replayed { file, prepared, id, state, entries, unfinished, protocol })
+    }
+}
+
+/// Changes that are replayed in one call.
+const REPLAYED_TOGETHER: usize = 64;

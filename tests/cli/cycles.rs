@@ -1,0 +1,74 @@
+//! The files of the commands import each other in one direction only.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use petgraph::algo::tarjan_scc;
+use petgraph::graphmap::DiGraphMap;
+
+use super::layers::sources;
+use super::manual::root;
+
+/// The paths that a file names outside of comments and tests, from the crate's root on. `module` is its own path.
+fn paths_in(source: &str, module: &str) -> BTreeSet<String> {
+    let code = source.split("#[cfg(test)]\nmod tests").next().unwrap_or(source);
+    let lines = code.lines().filter(|line| !line.trim_start().starts_with("//"));
+    let code = Vec::from_iter(lines).join(" ");
+    let parent = module.rsplit_once("::").map_or("", |(parent, _)| parent);
+    let is_path = |letter: char| letter.is_alphanumeric() || "_:#".contains(letter);
+    let path_at =
+        |text: &str| String::from_iter(text.chars().take_while(|letter| is_path(*letter)));
+    let mut paths = BTreeSet::new();
+    for (word, start) in [
+        ("crate::", String::new()),
+        ("super::", format!("{parent}::")),
+        ("mod ", format!("{module}::")),
+    ] {
+        for (at, _) in code.match_indices(word) {
+            let rest = &code[at + word.len()..];
+            let path = path_at(rest);
+            let group =
+                rest[path.len()..].strip_prefix('{').and_then(|rest| rest.split('}').next());
+            let ends = group.unwrap_or("").split(',').map(|name| path_at(name.trim()));
+            paths.extend(ends.map(|end| format!("{start}{path}{end}").replace("r#", "")));
+        }
+    }
+    paths
+}
+
+/// The groups of modules that use each other. `sources` has each module's text by its path.
+fn cycles(sources: &BTreeMap<String, String>) -> Vec<Vec<&str>> {
+    let mut graph = DiGraphMap::<&str, ()>::new();
+    for (module, source) in sources {
+        for path in paths_in(source, module) {
+            let is_above = |other: &&String| format!("{path}::").starts_with(&format!("{other}::"));
+            if let Some(used) = sources.keys().rfind(is_above) {
+                graph.add_edge(module, used, ());
+            }
+        }
+    }
+    tarjan_scc(&graph).into_iter().filter(|group| group.len() > 1).collect()
+}
+
+#[test]
+fn no_file_of_the_commands_is_part_of_an_import_cycle() {
+    let crate_root = root().join("node/src");
+    let mut modules = BTreeMap::new();
+    for file in ["cli", "jobs", "member"].iter().flat_map(|name| sources(&crate_root.join(name))) {
+        let path = file.strip_prefix(&crate_root).unwrap().with_extension("");
+        let names = path.iter().map(|name| name.to_str().unwrap()).filter(|name| *name != "mod");
+        modules.insert(Vec::from_iter(names).join("::"), std::fs::read_to_string(&file).unwrap());
+    }
+    assert!(modules.contains_key("cli::train::join"));
+    assert_eq!(cycles(&modules), Vec::<Vec<&str>>::new());
+}
+
+#[test]
+fn cycles_are_found_through_groups_parents_and_declarations() {
+    let count = |first: &str| {
+        let files = [("cli", "mod a; mod b;"), ("cli::a", first), ("cli::b", "use super::a::run;")];
+        cycles(&files.map(|(module, source)| (module.into(), source.into())).into()).len()
+    };
+    assert_eq!(count("// crate::cli::b"), 0);
+    assert_eq!(count("use crate::cli::{b, c};"), 1);
+    assert_eq!(count("use super::Cli;"), 1);
+}
