@@ -107,6 +107,15 @@ def test_that_copy_goes_without_a_word_when_the_script_has_taken_as_many_steps_a
     assert backups() == {} and "unsent/" not in capsys.readouterr().err
 
 
+def test_rounds_that_are_all_long_need_no_copy():
+    script = Script(0, start(0), train(0, steps=50))
+    for step in 50, 100, 150:
+        script.train(50)
+        script.order(train(step, steps=50, add=True, merge=[0, 0]))
+    script.train(1)
+    assert backups() == {}
+
+
 def test_steps_that_the_run_has_refused_are_saved_before_the_merge_takes_them_out(capsys):
     script = Script(0, start(46, offset=1), ALONE)
     script.train(15)
@@ -161,11 +170,11 @@ def test_a_copy_is_kept_while_a_script_trains_alone_and_goes_when_the_run_has_it
     monkeypatch.setattr("rumormill._backup.INTERVAL_S", 0)
     monkeypatch.setattr("rumormill._backup.INTERVAL_PER_WRITE", 0)
     script = Script(0, start(46, offset=1), ALONE)
-    script.train(20)
-    assert backups() == {"run-step-66.safetensors": 66}
+    script.train(15)
+    assert backups() == {"run-step-61.safetensors": 61}
     script.order(train(46))
     script.train(3)
-    script.order(train(68, add=True, merge=[0, 0], backlog=0))
+    script.order(train(63, add=True, merge=[0, 0], backlog=0))
     script.train(1)
     script.member.abandon()
     assert backups() == {}

@@ -169,8 +169,7 @@ def test_status_list_and_stop_find_a_command_whose_node_does_not_run(person):
     anna = person("anna").write(**{"train.py": OWN_LOOP + LINGERS})
     share = anna.node(f"share --members 1 --max-steps 20 --data-dir node {TRAIN}")
     until(lambda: "waiting for your script" in anna.run("list"), share.said)
-    assert "its command is waiting for your script" in anna.run("status --data-dir node")
-    assert json.loads(anna.run("status --json --data-dir node"))["wait"]["on"] == "your script"
+    anna.start("status --data-dir node").line("its command is waiting for your script")
     anna.run("stop")
     share.end(143)
     assert "waiting" not in anna.run("list")

@@ -24,7 +24,6 @@ use crate::member::progress::watch;
 use crate::member::running::{AbortOnDrop, run_nodes};
 use crate::member::save::{Keeper, NodeFolder};
 use crate::net::IdleNetwork;
-use crate::script::Session;
 use crate::storage::backups;
 use crate::storage::file::{command_for, make_private, remove_parts, write_atomically};
 use crate::storage::identity::{DirectoryLock, Identity};
@@ -135,7 +134,14 @@ async fn start(
     }
     let outcomes = run_nodes(vec![daemon], vec![handle], &args.show, page, remote).await?;
     let mut outcome = outcomes.into_iter().next().context("one node has one outcome")?;
-    *network = outcome.network.take();
+    let is_passing = session
+        .as_ref()
+        .is_some_and(|session| session.has_next() || session.is_member() == Some(false));
+    // Otherwise the user may start another node here at once, which needs the port.
+    if is_passing || (outcome.ending == Ending::Certified && outcome.lacking.is_empty()) {
+        *network = outcome.network.take();
+    }
+    drop(outcome.network.take());
     if let Some(next) = &outcome.next {
         follow(&directory, plan.file.node, &next.manifest, |path| {
             write_atomically(path, &next.base)
@@ -154,9 +160,7 @@ async fn start(
         );
     }
     let members = outcome.status_report.status.members;
-    let is_passing = |own: &Arc<Session>| own.has_next() || own.is_member() == Some(false);
-    if session.as_ref().is_some_and(is_passing) && outcome.status_report.status.differing.is_empty()
-    {
+    if is_passing && outcome.status_report.status.differing.is_empty() {
         return Ok(Some(End { code: 0, members }));
     }
     outcome.status_report.line.accuracy_alone = alone.try_recv().ok();

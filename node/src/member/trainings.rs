@@ -188,6 +188,10 @@ impl Member {
 
     /// Follows the creator, if its script has begun the same training.
     fn ask_creator(&mut self, session: &Session) -> Result<Found> {
+        if session.has_last_model() {
+            // The script has ended meanwhile.
+            return Ok(Found::Alone);
+        }
         let runtime = Arc::clone(&self.runtime);
         let mut visit = match self.visit.take() {
             Some((training, visit)) if training == session.training => visit,

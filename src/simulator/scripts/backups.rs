@@ -1,6 +1,6 @@
-//! A script's copies of weights with steps that the run lacks, by the rules of the Python package's `_backup.py`.
+//! A script's copies of weights with steps that the run lacks, by the rules of the Python package's `_backup.py` and `_leads.py`.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, VecDeque};
 
 use rumormill::base::time::Time;
 
@@ -12,6 +12,9 @@ pub(crate) const INTERVAL: Time = Time::from_millis(60_000);
 
 /// A lead is copied before it is merged if it has more than this number of steps, and more than one in this number of all steps.
 const LEAD_MIN: u64 = 20;
+
+/// It must also be twice the shortest of this number of leads before it.
+const COMPARED_LEADS: usize = 3;
 
 /// The files in a member's folder `unsent`.
 #[derive(Default)]
@@ -41,7 +44,7 @@ pub(crate) struct Backups {
     due: Option<Time>,
     /// The steps since the last merge, and those before each of the last merges.
     lead: u64,
-    last_leads: [u64; 3],
+    last_leads: VecDeque<u64>,
     /// For the step of each copy from before a merge, the steps that the script takes until it is deleted.
     owed: BTreeMap<u64, u64>,
 }
@@ -107,9 +110,12 @@ impl Backups {
         }
     }
 
-    /// The run's result is about to be merged into these weights.
-    pub(super) fn before_merging(&mut self, values: &[f32]) {
-        let lead = self.lead;
+    /// The run's result is about to be merged into these weights, for a round of `planned` steps.
+    pub(super) fn before_merging(&mut self, values: &[f32], planned: u16) {
+        if self.last_leads.is_empty() {
+            self.last_leads.push_back(planned.into());
+        }
+        let lead = std::mem::take(&mut self.lead);
         let usual = self.last_leads.iter().min().map_or(0, |shortest| 2 * shortest);
         if let Some(files) = &mut self.files
             && lead > usual.max(LEAD_MIN).max(self.step / LEAD_MIN)
@@ -117,8 +123,12 @@ impl Backups {
             files.ahead.insert(self.step, values.to_vec());
             self.owed.insert(self.step, lead);
         }
-        self.last_leads.rotate_left(1);
-        self.last_leads[0] = std::mem::take(&mut self.lead);
+        if lead > 0 {
+            self.last_leads.push_back(lead);
+        }
+        if self.last_leads.len() > COMPARED_LEADS {
+            self.last_leads.pop_front();
+        }
     }
 
     /// Other weights are about to replace these.

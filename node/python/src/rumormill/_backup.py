@@ -113,10 +113,12 @@ class Backup:
             )
         self.file, self.unsent, self.due = None, 0, math.inf
 
-    def before_merging(self) -> None:
-        """The run's result is about to be merged into these weights."""
-        if self.prefix is not None:
-            self.leads.before_merging(self.step)
+    def before_merging(self, order: dict[str, Any]) -> None:
+        """The result of this order is about to be merged into these weights. A rollback undoes steps on purpose."""
+        if self.prefix is None or order.get("reset"):
+            self.leads.lead = 0
+        else:
+            self.leads.before_merging(self.step, order.get("steps", 0))
 
     def before_dropping(self) -> None:
         """The script frees its model. Its steps may still reach the run, so the user is not told yet."""

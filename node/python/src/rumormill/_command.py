@@ -48,7 +48,9 @@ class Node:
         variables = dict(os.environ) | ({"RUMORMILL_TICKET": ticket} if ticket else {})
         self.process, self.connection = start_node([binary(), command, "--json", *arguments(flags), *last], variables)
         assert self.process.stdout and self.process.stderr
-        self.is_script, self.was_interrupted = last == ["--", "-"], False
+        # A node reads from a model only after a question, which it does not ask while it waits for others.
+        self.ends_with_connection = last == ["--", "-"] and not flags.get("stay")
+        self.was_interrupted = False
         self.readers = ThreadPoolExecutor(2)
         self.output = self.readers.submit(read_result, self.process.stdout, on_ticket)
         self.message = self.readers.submit(show_progress, self.process.stderr)
@@ -75,8 +77,7 @@ class Node:
                 # The node notices this, gives up its vote, and keeps the model so far under a name.
                 with suppress(OSError):
                     self.connection.shutdown(socket.SHUT_RDWR)
-                # A node reads from a model only after a question, which it does not ask while it waits for others.
-                if kind is not None and not self.is_script:
+                if kind is not None and not self.ends_with_connection:
                     self.stop()
                 # Its supervisor limits this wait.
                 self.process.wait()

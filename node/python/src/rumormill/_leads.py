@@ -33,7 +33,7 @@ class Leads:
         self.write = write
         # The steps since the last merge.
         self.lead = 0
-        self.last_leads = deque([0] * COMPARED_LEADS, maxlen=COMPARED_LEADS)
+        self.last_leads: deque[int] = deque(maxlen=COMPARED_LEADS)
         self.copies: list[Copy] = []
 
     def note_steps(self, steps: int) -> None:
@@ -45,11 +45,14 @@ class Leads:
                     os.remove(copy.path)
         self.copies = [copy for copy in self.copies if copy.owed > 0]
 
-    def before_merging(self, step: int) -> None:
-        """The run's result is about to be merged into the weights, which have reached this step of the run."""
+    def before_merging(self, step: int, planned: int) -> None:
+        """The weights have reached this step of the run, and its result is merged for a round of `planned` steps."""
+        if not self.last_leads:
+            self.last_leads.append(planned)
         lead, self.lead = self.lead, 0
         is_long = lead > max(LEAD_MIN, step // LEAD_MIN, 2 * min(self.last_leads))
-        self.last_leads.append(lead)
+        if lead:
+            self.last_leads.append(lead)
         if is_long and (path := self.write(f"ahead-{step}")):
             self.copies.append(Copy(path, lead, owed=lead))
 

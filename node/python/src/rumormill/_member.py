@@ -437,8 +437,7 @@ class Member:
             self._give_up_first_weights(numbers)
         elif (replaces and not order["reset"]) or order.get("drops"):
             self._backup.before_replacing()
-        if not order["reset"]:
-            self._backup.before_merging()
+        self._backup.before_merging(order)
         self._backup.note_order(order, 0 if replaces else now.taken)
         self._weights.thaw(order["frozen"])
         self._fragments.settle()
@@ -475,7 +474,7 @@ class Member:
             self._backup.note_order(order, self._round.taken)
         if not order.get("is_own"):
             self._backup.before_replacing()
-            self._backup.before_merging()
+            self._backup.before_merging(order)
 
     def _note_given(self) -> None:
         if self._loads:

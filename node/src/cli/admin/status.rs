@@ -52,7 +52,7 @@ pub(crate) fn run(args: &StatusArgs) -> Result<u8> {
             let wait = wait_of_command(&directory);
             last_status(&directory, wait.as_ref(), args.json).map_err(|cause| match wait {
                 Some(wait) => {
-                    anyhow!("no node runs with {} yet; its command is {wait}", directory.display())
+                    anyhow!("no node runs with {}; its command is {wait}", directory.display())
                 }
                 None => cause.context(format!("{error:#}")),
             })

@@ -12,7 +12,7 @@ const HEAD: &str = "<!-- Generated: rumormill reference > node/docs/reference/co
 ";
 
 /// The page, as Markdown. `program` has its full help.
-pub(in crate::cli) fn reference(program: &Command) -> String {
+pub(crate) fn reference(program: &Command) -> String {
     let mut page = format!("{HEAD}\n| | commands |\n|---|---|\n");
     for (heading, topics) in COMMANDS {
         let links = topics.iter().map(|topic| format!("[`{0}`](#rumormill-{0})", topic.name));

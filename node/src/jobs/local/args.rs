@@ -6,6 +6,7 @@ use anyhow::{Context, Result, bail};
 use rumormill::base::id::NodeId;
 use rumormill::base::time::Time;
 use rumormill::baselines::peer::Precision;
+use rumormill::data::shard::Shards;
 use rumormill::fault::Fault;
 use rumormill::protocol::{CatchUp, Config, EdgeRate, GradientClock};
 use rumormill::run::manifest::MethodKind;
@@ -16,6 +17,7 @@ use rumormill_topology::rate::{RateScheme, exchanges_per_gradient, probabilities
 
 use crate::config::fault::Role;
 use crate::config::gradient::GradientChoice;
+use crate::config::inputs::Inputs;
 use crate::config::prepared::{Prepared, cores};
 use crate::config::run_args::RunArgs;
 use crate::console::{refuse_if, usage};
@@ -101,6 +103,15 @@ pub(crate) struct LocalArgs {
 }
 
 impl LocalArgs {
+    /// The inputs of each node, if each has a file.
+    pub(super) fn own_inputs(&self) -> Vec<Inputs> {
+        if self.run.shards != Shards::Own {
+            return Vec::new();
+        }
+        let files = self.run.inputs.all("data").into_iter();
+        files.map(|data| Inputs { data, ..Inputs::clone(&self.run.inputs) }).collect()
+    }
+
     /// Whether each member takes all steps of every round, and then waits. Scripts count their own steps, so all should take as many. On
     /// one machine, none is slower for long, and no link is.
     pub(super) fn is_lockstep(&self) -> bool {
@@ -207,7 +218,7 @@ pub(crate) fn topology(args: &LocalArgs) -> Result<Topology> {
         None => {
             let nodes = args
                 .nodes
-                .or(Some(super::own_rows::inputs(args).len()).filter(|files| *files > 0))
+                .or(Some(args.own_inputs().len()).filter(|files| *files > 0))
                 .or((args.run.inputs.minimize.is_some() && args.faulty.is_empty()).then_some(1))
                 .unwrap_or(if is_lean(args) || !args.run.inputs.training_script(None).is_empty() {
                     2

@@ -17,12 +17,6 @@ use crate::console::refuse_if;
 use crate::daemon::report::summary::NodeSummary;
 use crate::member::gain;
 
-/// The inputs of each node, if each has a file.
-pub(super) fn inputs(args: &LocalArgs) -> Vec<Inputs> {
-    let files = args.run.inputs.all("data").into_iter().filter(|_| args.run.shards == Shards::Own);
-    files.map(|data| Inputs { data, ..Inputs::clone(&args.run.inputs) }).collect()
-}
-
 /// Refuses files that are not one per node.
 pub(crate) fn check(args: &LocalArgs, nodes: usize) -> Result<()> {
     let (files, is_own) = (args.run.inputs.all("data").len(), args.run.shards == Shards::Own);
@@ -55,7 +49,7 @@ pub(super) fn with_founders(args: &LocalArgs) -> Result<RunArgs> {
     if !args.run.has_own_files() {
         return Ok(args.run.clone());
     }
-    let (first, mut files) = (args.run.own_rows()?, inputs(args));
+    let (first, mut files) = (args.run.own_rows()?, args.own_inputs());
     let with = |inputs: &Inputs| {
         let mut run = args.run.clone();
         *run.inputs = inputs.clone();
@@ -92,7 +86,7 @@ pub(super) fn with_founders(args: &LocalArgs) -> Result<RunArgs> {
 /// The run as each node has it. `first` is that of the first node.
 pub(super) fn members(args: &LocalArgs, first: &Prepared, nodes: usize) -> Result<Vec<Prepared>> {
     let mut members = vec![first.clone(); nodes];
-    for (member, inputs) in members.iter_mut().zip(inputs(args)).skip(1) {
+    for (member, inputs) in members.iter_mut().zip(args.own_inputs()).skip(1) {
         *member = first.for_rows(&inputs)?;
         member.set_baseline(&member.evaluate_base(Split::Sample)?);
         member

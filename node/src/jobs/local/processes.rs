@@ -63,7 +63,7 @@ fn spawn(
         let directory = folder.join(index.to_string());
         identity.save(&directory)?;
         let (run, mut node) = (prepared.manifest.clone(), node.clone());
-        if let Some(own) = super::own_rows::inputs(args).get(index) {
+        if let Some(own) = args.own_inputs().get(index) {
             node.inputs.data.clone_from(&own.data);
         }
         let file = RunFile { run, node, faults: faults[index] };

@@ -14,7 +14,7 @@ use tokio::sync::oneshot;
 use tokio::task::JoinHandle;
 
 use super::Network;
-use crate::net::address::with_peer;
+use crate::net::address::{peer_of, with_peer};
 use crate::net::behaviour::{kademlia, limits};
 use crate::net::event::Counters;
 use crate::net::redial::DialTarget;
@@ -72,7 +72,10 @@ impl Network {
     pub async fn pause(&mut self, deadline: Duration) -> (bool, Counters) {
         self.set_pending_incoming(0);
         let unwanted = self.redial.retain(|target| match target {
-            DialTarget::Peer(peer) => self.relays.is_named(peer),
+            DialTarget::Peer(peer) => {
+                let is_given = self.config.relays.iter().any(|relay| peer_of(relay) == Some(*peer));
+                is_given || self.relays.is_named(peer)
+            }
             DialTarget::Address(address) => self.config.relays.contains(address),
         });
         for peer in unwanted {
