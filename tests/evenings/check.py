@@ -17,6 +17,8 @@ from play import Seen, read
 COUNTED_MIN, POINTS_BELOW_MAX, SLOWDOWN_MAX = 0.9, 1.0, 1.1
 # The rounds without steps that the start and the end need, per member.
 SPARE_ROUNDS = 20
+# A machine that goes off may have this number of steps on their way to the run.
+IN_FLIGHT_STEPS = 10
 BLAME = re.compile(r".*(?:is left out \w|does not fit|suspected|is excluded).*")
 # A script that starts again takes its first step within this number of seconds after it has loaded.
 RESTART_MAX_S = 30
@@ -36,6 +38,24 @@ def alone(steps: int, shift: int | None) -> float:
     return statistics.mean(accuracy((1 << 40) + draw) for draw in range(3))
 
 
+def is_in_company(step: dict[str, Any], member: Seen, seen: list[Seen]) -> bool:
+    """Whether the run could get a member's step. Any machine that is away may be the one that decides."""
+    absences = [seen[0].asleep, *(own.off for own in seen)]
+    others_until = max((last for own in seen if own is not member for _, last in own.spans), default=0)
+    is_away = any(since < step["at"] < until for since, until in absences)
+    return not (is_away or step["is_finished"] or step["at"] > min(others_until, deserted_at(seen)))
+
+
+def deserted_at(seen: list[Seen]) -> float:
+    """The first time at which no script trains. Those that come later may find nobody who decides."""
+    until = seen[0].spans[0][1] if seen[0].spans else 0.0
+    for first, last in sorted(span for own in seen for span in own.spans):
+        if first > until:
+            break
+        until = max(until, last)
+    return until
+
+
 class Outcome:
     """A member's figures."""
 
@@ -43,17 +63,10 @@ class Outcome:
         self.member, self.seen, self.name = evening.members[number], seen[number], f"m{number}"
         self.steps = self.seen.steps()
         self.losses = Losses(self.member, self.seen, program)
-        absences = [seen[0].asleep, seen[0].off, self.seen.off]
-        alone_from = max((own["at"] for other in seen if other is not self.seen for own in other.steps()), default=0)
-        is_connected = [
-            not (
-                any(since < own["at"] < until for since, until in absences)
-                or own["at"] > alone_from
-                or own["is_finished"]
-            )
-            for own in self.steps
-        ]
-        self.connected, self.counted = sum(is_connected), max(credited(own, self.name) for own in seen)
+        is_connected = [is_in_company(step, self.seen, seen) for step in self.steps]
+        in_flight = IN_FLIGHT_STEPS if self.seen.off[0] else 0
+        self.connected = max(sum(is_connected) - in_flight, 0)
+        self.counted = max(credited(own, self.name) for own in seen)
         self.below = self.slowdown = None
         if (kept := self.seen.folder / "model.pt").exists():
             model = task.new_model()

@@ -1,6 +1,6 @@
 """Finds trained weights that were lost: replaced without a copy, or gone with the command.
 
-It trusts no count of steps. It measures the weights themselves, which `script.py` notes before each step.
+It trusts no count of steps. It measures the weights themselves, which `script.py` notes around each step.
 """
 
 import itertools
@@ -27,17 +27,18 @@ JUMPS = 5
 
 
 class Start:
-    """The steps of one start of a script, and the weights with which each has begun."""
+    """The steps of one start of a script, and the weights before and after each."""
 
     def __init__(self, folder: Path, steps: list[dict[str, Any]], size: int) -> None:
         numbers = bytearray((folder / f"weights-{steps[0]['loaded']}").read_bytes())
-        weights = torch.frombuffer(numbers, dtype=torch.half, count=size * len(steps))
-        self.steps, self.weights = steps, weights.view(-1, size)
+        weights = torch.frombuffer(numbers, dtype=torch.half, count=2 * size * len(steps))
+        self.steps = steps
+        self.before, self.after = weights.view(-1, 2, size).unbind(1)
 
     def at_stake(self, index: int) -> list[torch.Tensor]:
         """What must not be lost after the step of this index. Accuracy is noisy, so the worse of two weights counts."""
         earlier = index - SLACK_STEPS - self.steps[index]["step"] // 20
-        return [self.weights[index], self.weights[max(earlier, 0)]]
+        return [self.after[index], self.before[max(earlier, 0)]]
 
     def last_safe(self, killed_at: float | None) -> int:
         """The index of its last step that no kill may undo."""
@@ -47,8 +48,8 @@ class Start:
         return max(safe, default=0)
 
     def jumps(self) -> list[int]:
-        """The indices of the steps after which the weights have changed most."""
-        lengths = self.weights.diff(dim=0).float().norm(dim=1)
+        """The indices of the steps after which rumormill has changed the weights most."""
+        lengths = (self.before[1:] - self.after[:-1]).float().norm(dim=1)
         return lengths.topk(min(JUMPS, len(lengths))).indices.tolist()
 
 
@@ -91,8 +92,8 @@ class Losses:
         for start, following in itertools.zip_longest(self.starts, self.starts[1:]):
             for index in start.jumps():
                 has_copy = start.steps[index]["has_backup"]
-                if not has_copy and (drop := self.drop(start.at_stake(index), [start.weights[index + 1]])) > POINTS:
+                if not has_copy and (drop := self.drop(start.at_stake(index), [start.before[index + 1]])) > POINTS:
                     yield f"lost: {name} loses {drop:.1f} points in its step {start.steps[index]['step']}"
-            kept = [following.weights[0], *self.named_backups()] if following else self.last_files()
+            kept = [following.before[0], *self.named_backups()] if following else self.last_files()
             if (drop := self.drop(start.at_stake(start.last_safe(self.seen.killed_at)), kept)) > POINTS:
                 yield f"lost: {name} loses {drop:.1f} points at {'a restart' if following else 'its end'}"

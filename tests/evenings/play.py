@@ -1,6 +1,8 @@
 """Plays an evening with the commands that people type, and notes what they would see."""
 
 import dataclasses
+import functools
+import itertools
 import json
 import math
 import os
@@ -59,6 +61,12 @@ class Seen:
     def steps(self) -> list[dict[str, Any]]:
         """The lines of `script.py`, without one that is being written."""
         return [json.loads(line) for line in read(self.folder / "steps.jsonl").split("\n")[:-1]]
+
+    @functools.cached_property
+    def spans(self) -> list[tuple[float, float]]:
+        """After the evening: the times of the first and the last step of each start of its script."""
+        starts = [list(steps) for _, steps in itertools.groupby(self.steps(), key=lambda step: step["loaded"])]
+        return [(steps[0]["at"], steps[-1]["at"]) for steps in starts]
 
 
 def read(path: Path) -> str:

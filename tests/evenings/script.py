@@ -1,7 +1,7 @@
 """A member's script: a plain PyTorch loop whose steps and evaluations are mostly sleep, as on a GPU.
 
 Its argument is JSON with `steps`, `seed`, `step_s`, `evaluations`, `has_checkpoints` and `shift`. For the checks, it
-appends a line per step to `steps.jsonl`, and the weights with which that step has begun to a file of this start.
+appends a line per step to `steps.jsonl`, and its weights before and after that step to a file of this start.
 """
 
 import json
@@ -10,10 +10,7 @@ import sys
 import time
 from pathlib import Path
 
-# Loading PyTorch must not slow down the other evenings. Only root can take its priority back.
-if os.geteuid() == 0:
-    os.setpriority(os.PRIO_PROCESS, 0, 19)
-
+import quick_torch  # noqa: F401
 import rumormill
 import task
 import torch
@@ -31,14 +28,12 @@ if CHECKPOINT.exists():
     optimizer.load_state_dict(checkpoint["optimizer"])
     training.generator.set_state(checkpoint["generator"])
     first = checkpoint["step"]
-if os.geteuid() == 0:
-    os.setpriority(os.PRIO_PROCESS, 0, 0)
 loaded = resumed = time.time()
 log, trace = open("steps.jsonl", "a", buffering=1), open(f"weights-{loaded}", "wb", buffering=0)  # noqa: SIM115
 
 
 def note_weights(*_: object) -> None:
-    """This runs after the hooks of rumormill, so it sees what they have done."""
+    """An optimizer's own hooks run next to its step. So between two steps, only rumormill changes the weights."""
     trace.write(torch.cat([value.detach().flatten() for value in model.parameters()]).half().numpy().tobytes())
 
 
@@ -49,6 +44,7 @@ def save_checkpoint(step: int) -> None:
 
 
 optimizer.register_step_pre_hook(note_weights)
+optimizer.register_step_post_hook(note_weights)
 for step in range(first, steps):
     training.backward(step)
     time.sleep(given["step_s"])
