@@ -207,6 +207,7 @@ pub(super) mod tests {
             learning_rate: 0.0,
             sends: true,
             last: LastRecord::Void,
+            evenness: 1.0,
             rated: Vec::new(),
             ahead: 0,
             steps_left: 100,

@@ -44,6 +44,11 @@ impl Weight {
         Weight { clip: clip as f32, share: ((part * f64::from(WHOLE_SHARE)).round() as u8).max(1) }
     }
 
+    /// The part of the record that counts, beside one of a whole member that is not clipped.
+    pub fn part(&self) -> f32 {
+        self.clip * f32::from(self.share) / f32::from(WHOLE_SHARE)
+    }
+
     /// Whether the record is added to the model.
     pub fn counts(&self) -> bool {
         self.share > 0

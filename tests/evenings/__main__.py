@@ -40,7 +40,7 @@ if not args.program.is_file():
 top, stop, starting = Path(tempfile.mkdtemp(prefix="evenings-")), threading.Event(), threading.Lock()
 torch.set_num_threads(1)
 # The checks share PyTorch's one generator, and must not slow down the evenings that still run.
-checker = ThreadPoolExecutor(1, initializer=os.nice, initargs=[19])
+checker = ThreadPoolExecutor(1, initializer=os.nice, initargs=(19,))
 # A shell's background job ignores Ctrl-C, and the members would inherit that.
 signal.signal(signal.SIGINT, signal.default_int_handler)
 

@@ -50,7 +50,7 @@ class Start:
     def jumps(self) -> list[int]:
         """The indices of the steps after which rumormill has changed the weights most."""
         lengths = (self.before[1:] - self.after[:-1]).float().norm(dim=1)
-        return lengths.topk(min(JUMPS, len(lengths))).indices.tolist()
+        return [int(index) for index in lengths.topk(min(JUMPS, len(lengths))).indices]
 
 
 class Losses:

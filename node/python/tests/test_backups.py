@@ -99,7 +99,7 @@ def take_lead(steps):
 def test_a_long_lead_is_copied_before_the_run_takes_it_and_named_if_the_script_ends_soon(capsys):
     take_lead(98).member.abandon()
     assert backups() == {"run-ahead-146.safetensors": 146}
-    assert re.search(r"taken 100 steps .* in unsent/run-ahead-146", capsys.readouterr().err)
+    assert re.search(r"averaged 100 steps .* in unsent/run-ahead-146", capsys.readouterr().err)
 
 
 def test_that_copy_goes_without_a_word_when_the_script_has_taken_as_many_steps_again(capsys):
@@ -107,13 +107,13 @@ def test_that_copy_goes_without_a_word_when_the_script_has_taken_as_many_steps_a
     assert backups() == {} and "unsent/" not in capsys.readouterr().err
 
 
-def test_rounds_that_are_all_long_need_no_copy():
+@pytest.mark.parametrize(("evenness", "copies"), [(0.9, {}), (0.2, {"run-ahead-50.safetensors": AGREED + 50})])
+def test_a_long_round_of_the_plan_is_copied_only_if_its_members_were_uneven(evenness, copies):
     script = Script(0, start(0), train(0, steps=50))
-    for step in 50, 100, 150:
-        script.train(50)
-        script.order(train(step, steps=50, add=True, merge=[0, 0]))
-    script.train(1)
-    assert backups() == {}
+    script.train(49)
+    script.order(train(50, steps=50, add=True, merge=[0, 0], evenness=evenness))
+    script.train(2)
+    assert backups() == copies
 
 
 def test_steps_that_the_run_has_refused_are_saved_before_the_merge_takes_them_out(capsys):

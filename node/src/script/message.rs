@@ -18,7 +18,7 @@ pub(super) const LINE_LEN_MAX: u64 = 16 << 20;
 const OWN_END_KEYS: [&str; 4] = ["stands_still", "waits", "is_own", "is_stale"];
 
 /// The keys of orders for a script that has a supervisor, and can start alone.
-const SUPERVISED_KEYS: [&str; 4] = ["backlog", "limit", "keeps", "drops"];
+const SUPERVISED_KEYS: [&str; 5] = ["backlog", "limit", "keeps", "drops", "evenness"];
 
 /// What a node tells a script before the run. Later, it gives [orders](rumormill::learner::script::Order).
 #[derive(Clone, Copy, Debug, Serialize)]

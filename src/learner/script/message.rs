@@ -122,6 +122,8 @@ pub struct Stream {
     /// Whether the merge takes steps out of its weights that the run has refused.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub drops: bool,
+    /// See [`Job::evenness`](crate::sparse::job::Job::evenness).
+    pub evenness: f32,
     /// Whether it orthogonalizes its steps.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub orthogonalize: bool,

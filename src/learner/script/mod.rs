@@ -410,6 +410,7 @@ impl<L: ScriptLink> ScriptLearner<L> {
             reset,
             backlog: self.unsent(),
             drops: job.last == LastRecord::Refused,
+            evenness: job.evenness,
             orthogonalize: self.own.member.orthogonalizes && !job.are_most_behind,
         });
         let (steps, step, member) = (job.steps, job.plan.first_step, job.member);

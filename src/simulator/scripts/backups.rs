@@ -1,6 +1,6 @@
 //! A script's copies of weights with steps that the run lacks, by the rules of the Python package's `_backup.py` and `_leads.py`.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::BTreeMap;
 
 use rumormill::base::time::Time;
 
@@ -10,11 +10,8 @@ const USUAL_MIN: u64 = 8;
 /// The time between two copies.
 pub(crate) const INTERVAL: Time = Time::from_millis(60_000);
 
-/// A lead is copied before it is merged if it has more than this number of steps, and more than one in this number of all steps.
+/// A lead is copied if more than this number of its steps are at stake, and more than one in this number of all steps.
 const LEAD_MIN: u64 = 20;
-
-/// It must also be twice the shortest of this number of leads before it.
-const COMPARED_LEADS: usize = 3;
 
 /// The files in a member's folder `unsent`.
 #[derive(Default)]
@@ -42,9 +39,9 @@ pub(crate) struct Backups {
     /// The step of the last copy of these weights.
     written: Option<u64>,
     due: Option<Time>,
-    /// The steps since the last merge, and those before each of the last merges.
+    /// The steps since the last merge, and the most that its round has planned.
     lead: u64,
-    last_leads: VecDeque<u64>,
+    planned: u64,
     /// For the step of each copy from before a merge, the steps that the script takes until it is deleted.
     owed: BTreeMap<u64, u64>,
 }
@@ -80,6 +77,7 @@ impl Backups {
         self.unsent = unsent;
         self.is_foreign = false;
         self.usual = usual.unwrap_or(self.usual);
+        self.planned = usual.unwrap_or(self.planned);
         if self.is_needed() {
             return;
         }
@@ -110,24 +108,16 @@ impl Backups {
         }
     }
 
-    /// The run's result is about to be merged into these weights, for a round of `planned` steps.
-    pub(super) fn before_merging(&mut self, values: &[f32], planned: u16) {
-        if self.last_leads.is_empty() {
-            self.last_leads.push_back(planned.into());
-        }
+    /// The run's result is about to be merged into these weights.
+    pub(super) fn before_merging(&mut self, values: &[f32], evenness: f32) {
         let lead = std::mem::take(&mut self.lead);
-        let usual = self.last_leads.iter().min().map_or(0, |shortest| 2 * shortest);
+        let at_stake =
+            if lead > self.planned { lead } else { (lead as f32 * (1.0 - evenness)) as u64 };
         if let Some(files) = &mut self.files
-            && lead > usual.max(LEAD_MIN).max(self.step / LEAD_MIN)
+            && at_stake > LEAD_MIN.max(self.step / LEAD_MIN)
         {
             files.ahead.insert(self.step, values.to_vec());
-            self.owed.insert(self.step, lead);
-        }
-        if lead > 0 {
-            self.last_leads.push_back(lead);
-        }
-        if self.last_leads.len() > COMPARED_LEADS {
-            self.last_leads.pop_front();
+            self.owed.insert(self.step, at_stake);
         }
     }
 

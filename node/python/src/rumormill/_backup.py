@@ -77,7 +77,7 @@ class Backup:
         self.unsent = order.get("backlog", 0) + taken
         self.step, self.is_of_run = order["step"] + self.unsent, True
         if order["do"] == "train":
-            self.usual = max(USUAL_MIN, order["steps"] + 2 * order["ahead"])
+            self.usual = self.leads.planned = max(USUAL_MIN, order["steps"] + 2 * order["ahead"])
         if not self.is_needed:
             self.remove()
             self.remove_earlier()
@@ -118,7 +118,7 @@ class Backup:
         if self.prefix is None or order.get("reset"):
             self.leads.lead = 0
         else:
-            self.leads.before_merging(self.step, order.get("steps", 0))
+            self.leads.before_merging(self.step, order.get("evenness", 1.0))
 
     def before_dropping(self) -> None:
         """The script frees its model. Its steps may still reach the run, so the user is not told yet."""

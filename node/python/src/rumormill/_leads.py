@@ -5,23 +5,20 @@ has taken as many steps again, its weights have had at least as much training as
 """
 
 import os
-from collections import deque
 from collections.abc import Callable
 from contextlib import suppress
 from dataclasses import dataclass
 
 from ._watch import warn
 
-# A lead is worth a copy if it has more than this number of steps, and more than one in this number of all steps.
+# A lead is copied if more than this number of its steps are at stake, and more than one in this number of all steps.
 LEAD_MIN = 20
-# On slow links, all rounds are long. So a lead must also be twice the shortest of this number of leads before it.
-COMPARED_LEADS = 3
 
 
 @dataclass
 class Copy:
     path: str
-    lead: int
+    steps: int
     # The steps that the script takes until this copy is deleted.
     owed: int
 
@@ -31,9 +28,8 @@ class Leads:
 
     def __init__(self, write: Callable[[str], str | None]) -> None:
         self.write = write
-        # The steps since the last merge.
-        self.lead = 0
-        self.last_leads: deque[int] = deque(maxlen=COMPARED_LEADS)
+        # The steps since the last merge, and the most that its round has planned.
+        self.lead, self.planned = 0, 0
         self.copies: list[Copy] = []
 
     def note_steps(self, steps: int) -> None:
@@ -45,22 +41,18 @@ class Leads:
                     os.remove(copy.path)
         self.copies = [copy for copy in self.copies if copy.owed > 0]
 
-    def before_merging(self, step: int, planned: int) -> None:
-        """The weights have reached this step of the run, and its result is merged for a round of `planned` steps."""
-        if not self.last_leads:
-            self.last_leads.append(planned)
+    def before_merging(self, step: int, evenness: float) -> None:
+        """The weights have reached this step of the run. An average of even members costs none of them much."""
         lead, self.lead = self.lead, 0
-        is_long = lead > max(LEAD_MIN, step // LEAD_MIN, 2 * min(self.last_leads))
-        if lead:
-            self.last_leads.append(lead)
-        if is_long and (path := self.write(f"ahead-{step}")):
-            self.copies.append(Copy(path, lead, owed=lead))
+        at_stake = lead if lead > self.planned else int(lead * (1 - evenness))
+        if at_stake > max(LEAD_MIN, step // LEAD_MIN) and (path := self.write(f"ahead-{step}")):
+            self.copies.append(Copy(path, at_stake, owed=at_stake))
 
     def at_end(self) -> None:
         """Names the copies that stay."""
         for copy in self.copies:
             warn(
-                f"the run has taken {copy.lead} steps of your script at once, shortly before the end, and may have "
-                f"kept only a part of them; compare your model with its weights from before that, in {copy.path}"
+                f"shortly before the end, the run has clipped or averaged {copy.steps} steps of your script at once; "
+                f"compare your model with its weights from before that, in {copy.path}"
             )
         self.copies = []
