@@ -48,8 +48,8 @@ class Node:
         variables = dict(os.environ) | ({"RUMORMILL_TICKET": ticket} if ticket else {})
         self.process, self.connection = start_node([binary(), command, "--json", *arguments(flags), *last], variables)
         assert self.process.stdout and self.process.stderr
-        # A node reads from a model only after a question, which it does not ask while it waits for others.
-        self.ends_with_connection = last == ["--", "-"] and not flags.get("stay")
+        # Any other node ends when its connection does.
+        self.outlasts_script = last == ["--", "-"] and bool(flags.get("stay"))
         self.was_interrupted = False
         self.readers = ThreadPoolExecutor(2)
         self.output = self.readers.submit(read_result, self.process.stdout, on_ticket)
@@ -77,7 +77,7 @@ class Node:
                 # The node notices this, gives up its vote, and keeps the model so far under a name.
                 with suppress(OSError):
                     self.connection.shutdown(socket.SHUT_RDWR)
-                if kind is not None and not self.ends_with_connection:
+                if kind is not None and self.outlasts_script:
                     self.stop()
                 # Its supervisor limits this wait.
                 self.process.wait()
