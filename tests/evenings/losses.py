@@ -88,11 +88,18 @@ class Losses:
             kept.append(self.of_file(load_file(folder / "agreed.safetensors")))
         return kept
 
+    def goes_back(self, start: Start, index: int) -> bool:
+        """Whether the change after this step leads nearer to much older weights. Other merges are part of training."""
+        earlier = [other.before for other in self.starts[: self.starts.index(start)]]
+        older = torch.cat([*earlier, start.before[:index]])[:-SLACK_STEPS]
+        new = start.before[index + 1].float()
+        return bool(((older.float() - new).norm(dim=1) < (start.after[index].float() - new).norm()).any())
+
     def faults(self, name: str) -> Iterator[str]:
         for start, following in itertools.zip_longest(self.starts, self.starts[1:]):
             for index in start.jumps():
-                has_copy = start.steps[index]["has_backup"]
-                if not has_copy and (drop := self.drop(start.at_stake(index), [start.before[index + 1]])) > POINTS:
+                is_at_risk = not start.steps[index]["has_backup"] and self.goes_back(start, index)
+                if is_at_risk and (drop := self.drop(start.at_stake(index), [start.before[index + 1]])) > POINTS:
                     yield f"lost: {name} loses {drop:.1f} points in its step {start.steps[index]['step']}"
             kept = [following.before[0], *self.named_backups()] if following else self.last_files()
             if (drop := self.drop(start.at_stake(start.last_safe(self.seen.killed_at)), kept)) > POINTS:

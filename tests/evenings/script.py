@@ -30,11 +30,15 @@ if CHECKPOINT.exists():
     first = checkpoint["step"]
 loaded = resumed = time.time()
 log, trace = open("steps.jsonl", "a", buffering=1), open(f"weights-{loaded}", "wb", buffering=0)  # noqa: SIM115
+# When the optimizer's own step has begun and ended.
+step_times: list[float] = []
 
 
 def note_weights(*_: object) -> None:
     """An optimizer's own hooks run next to its step. So between two steps, only rumormill changes the weights."""
+    step_times.append(time.time())
     trace.write(torch.cat([value.detach().flatten() for value in model.parameters()]).half().numpy().tobytes())
+    step_times.append(time.time())
 
 
 def save_checkpoint(step: int) -> None:
@@ -55,6 +59,8 @@ for step in range(first, steps):
     # The seconds that the script would have needed for this step alone.
     own_s = time.time() - resumed
     optimizer.step()
+    own_s += step_times[-1] - step_times[0]
+    step_times.clear()
     resumed, is_finished = time.time(), rumormill.member().is_finished
     is_saved = given["has_checkpoints"] and (step + 1) % (steps // 10) == 0 and step + 1 < steps
     if is_saved:
