@@ -22,6 +22,8 @@ SLACK_STEPS = 20
 KILLED_S = 90
 # Weights are older than others if they are this number of points worse, on the common rows and on the member's own.
 POINTS, ROWS = 2.0, 10_000
+# Accuracy swings by a few points from step to step. So a loss within a start must last for this number of steps.
+NOISE_STEPS = 10
 # The number of the largest changes of a start's weights that are measured.
 JUMPS = 5
 
@@ -99,7 +101,8 @@ class Losses:
         for start, following in itertools.zip_longest(self.starts, self.starts[1:]):
             for index in start.jumps():
                 is_at_risk = not start.steps[index]["has_backup"] and self.goes_back(start, index)
-                if is_at_risk and (drop := self.drop(start.at_stake(index), [start.before[index + 1]])) > POINTS:
+                kept = list(start.before[index + 1 : index + 1 + NOISE_STEPS])
+                if is_at_risk and (drop := self.drop(start.at_stake(index), kept)) > POINTS:
                     yield f"lost: {name} loses {drop:.1f} points in its step {start.steps[index]['step']}"
             kept = [following.before[0], *self.named_backups()] if following else self.last_files()
             if (drop := self.drop(start.at_stake(start.last_safe(self.seen.killed_at)), kept)) > POINTS:
