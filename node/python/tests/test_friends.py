@@ -72,6 +72,22 @@ def test_a_friend_whose_script_is_killed_is_told_so_and_gets_its_vote_back(perso
     Path("done").touch()
 
 
+def test_a_friend_finds_the_others_if_the_creator_leaves_while_its_script_loads(person):
+    pace = {"STEPS": "100000", "EACH_STEP": "time.sleep(0.05)"}
+    anna, ben = (with_script(person, name, **pace) for name in ("anna", "ben"))
+    share = anna.node(f"share {TRAIN}")
+    ben.node(f"join {share.ticket()} --member-name Ben {TRAIN}").line("first slope")
+    until(lambda: anna.files("**/peers"), share.said)
+    loading = "import os, time\nprint('still loading', flush=True)\nwhile not os.path.exists('go'): time.sleep(0.05)"
+    cleo = person("cleo", **pace).write(**{"train.py": loading + SCRIPT})
+    late = cleo.node(f"join {share.ticket()} {TRAIN}")
+    late.line("still loading")
+    share.process.terminate()
+    share.process.wait(120)
+    cleo.write(go="")
+    late.line("the run has started")
+
+
 CLASSIFIER = """
 import os, time, torch
 torch.manual_seed(0)
@@ -105,6 +121,7 @@ def test_the_steps_of_a_friend_at_an_eighth_of_the_speed_count(person):
     _, friend = pair(person, 100, {"STEP_S": "0.1"}, {"STEP_S": "0.8"})
     taken = len(re.findall(r"^step \d+$", friend.split("the run has ended after")[0], re.MULTILINE))
     counted = int(re.findall(r"(\d+) +\S+ % +no +Ben", friend)[0])
+    assert "the model has learned less from your data" in friend
     assert taken > 5 and counted >= taken - 3, friend
 
 

@@ -35,6 +35,8 @@ from ._writes import Writes
 
 # A script that comes after this number of the run's steps is told that its schedule begins anew.
 LATE_STEPS = 100
+# A script that has less than this part of the run's steps at its end is told so.
+BEHIND = 0.75
 # A report has room for this number of steps.
 STEPS_MAX = 65535
 LATE_NOTE = "your script begins its own schedule, unless it resumes from a checkpoint or follows `run.step`"
@@ -461,12 +463,24 @@ class Member:
             order = order | {"step": self.step}
         else:
             self._note_unsent(order)
+        if order["do"] == "finish" and not order.get("is_own"):
+            self._tell_if_cut_short(order["step"])
         self._given, self.step, self.is_finished = order, order["step"], order["do"] == "finish"
         self._round.ahead = 0
         self._weights.thaw(order.get("frozen", 0))
         self._node.group.spread(self._node.model(order["offset"]))
         self._pending_calls = [self._load, self._note_given]
         self._resume()
+
+    def _tell_if_cut_short(self, run_steps: int) -> None:
+        """A model learns mostly from its fastest members. No node can measure what that means for a slow one's data."""
+        taken = self._length.position
+        if self._node.link and self._length.left and not self._length.phase and taken < BEHIND * run_steps:
+            print(
+                f"note: your script has taken {taken} steps, and the fastest one {run_steps}, so the model has learned "
+                "less from your data. If these differ from the others', it may be worse for you than training alone",
+                file=sys.stderr,
+            )
 
     def _note_unsent(self, order: dict[str, Any]) -> None:
         """Notes what the run lacks when it gives its model. That may be older than the script's weights."""

@@ -4,9 +4,13 @@ use std::collections::{BTreeMap, VecDeque};
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
+use anyhow::Result;
 use libp2p::{Multiaddr, PeerId};
+use rumormill::base::id::NodeId;
 
 use crate::net::{peer_of, with_peer};
+use crate::storage::file::write_atomically;
+use crate::storage::identity;
 
 /// Maximum number of nodes.
 const PEERS_MAX: usize = 32;
@@ -63,6 +67,23 @@ impl AddressBook {
             false => self.peers.push_back((peer, addresses)),
         }
         self.peers.truncate(PEERS_MAX);
+    }
+
+    /// Adds the members that another node has named to the book of a data directory.
+    pub(crate) fn add_members(
+        directory: &Path,
+        members: Vec<(NodeId, Vec<Vec<u8>>)>,
+    ) -> Result<()> {
+        let mut book = AddressBook::read(directory);
+        for (node, addresses) in members.into_iter().take(PEERS_MAX) {
+            let addresses = addresses.into_iter().filter_map(|bytes| bytes.try_into().ok());
+            if let Some(peer) = identity::peer_of(node) {
+                book.note(peer, addresses.collect(), true);
+            }
+        }
+        let Some((path, text)) = book.due() else { return Ok(()) };
+        crate::system::create_private_folder(directory)?;
+        write_atomically(&path, text)
     }
 
     /// Notes that a node is not there now. Others are tried before it.

@@ -24,6 +24,7 @@ use crate::config::node_settings::NodeSettings;
 use crate::config::run_file::RunFile;
 use crate::config::script::own_base;
 use crate::config::ticket::TicketLine;
+use crate::daemon::peers::address_book::AddressBook;
 use crate::daemon::runtime;
 use crate::daemon::sync::download::{keep_data, path_of};
 use crate::driver::{Remote, Superseded};
@@ -54,6 +55,7 @@ pub(super) fn fetch(
 ) -> Result<Launch> {
     say!("asking the node that invites about its run…");
     let (inputs, has_data) = (&args.settings.inputs, args.settings.inputs.has("data"));
+    let mut members = Vec::new();
     let (manifest, base, data) = runtime()?.block_on(async {
         let mut visit = destination.visit()?;
         let run = manifest(&mut visit, inputs, is_recent, remote).await?;
@@ -71,11 +73,18 @@ pub(super) fn fetch(
             // A machine that has the files needs only the settings by which they are read.
             data = visit.download(&run, Part::Data, if has_data { SETTINGS_LEN_MAX } else { DATA_LEN_MAX as u64 }).await?;
         }
+        // The node that invites may be gone by the time that a script has loaded.
+        if run.has_scripts() && let Ok(Response::Addresses(known)) = visit.ask(&Request::Addresses).await {
+            members = known;
+        }
         visit.leave().await;
         Ok((run, base, data))
     })?;
     let file = RunFile { run: manifest, node: NodeSettings::default(), faults: None };
     let mut plan = Launch { base, ..Launch::new(file, None, &args.options)? };
+    if let Err(error) = AddressBook::add_members(&plan.directory, members) {
+        tracing::warn!("the other members' addresses were not saved: {error:#}");
+    }
     let folder = plan.directory.join(COPY);
     let data = data.unwrap_or_default();
     if !data.is_empty() && data_files::unpack(&data, &folder, &mut plan.file.node.inputs)? {
