@@ -165,17 +165,6 @@ pub trait Aggregator: Sync {
     }
 }
 
-/// A rule that a user has written, for simulations. It is no part of a run's identity, so all
-/// values of this type are equal.
-#[derive(Clone, Copy, Default, derive_more::Debug)]
-pub struct OwnRule(#[debug(skip)] pub Option<&'static dyn Aggregator>);
-
-impl PartialEq for OwnRule {
-    fn eq(&self, _: &OwnRule) -> bool {
-        true
-    }
-}
-
 /// Every origin has the same weight.
 struct Mean;
 

@@ -19,13 +19,6 @@ const REMEMBERED_MAX: usize = 1 << 14;
 /// What the faulty nodes of one process have measured together.
 pub type Crowds = Arc<Mutex<BTreeMap<(Round, Slot), HonestValues>>>;
 
-/// An attack that a user has written.
-pub trait OwnAttack: Send + Sync {
-    /// The numbers that a liar sends in a round. Each row of `honest` has what one honest member
-    /// would send in its place, and the result is as long as a row.
-    fn forge(&self, honest: &[Vec<f64>], round: Round) -> Vec<f64>;
-}
-
 /// A lie about projected gradients, with all that it needs to know.
 pub struct ValueAttack {
     /// How it lies.
@@ -42,8 +35,6 @@ pub struct ValueAttack {
     pub flipped: Option<Arc<dyn Objective>>,
     /// What the faulty nodes have measured so far.
     pub crowds: Crowds,
-    /// A user's attack, which replaces the lie of the `attacker`.
-    pub own: Option<Arc<dyn OwnAttack>>,
 }
 
 impl ValueAttack {
@@ -63,10 +54,6 @@ impl ValueAttack {
         assignment: &Assignment,
         mut measure: impl FnMut(Option<&SimulatedMember>) -> Vec<f64>,
     ) -> Vec<f64> {
-        if let Some(own) = &self.own {
-            let honest = Vec::from_iter(self.simulated.iter().map(|node| measure(Some(node))));
-            return own.forge(&honest, assignment.round);
-        }
         let moment = Moment { round: assignment.round.0, rounds: self.rounds };
         if !self.attacker.lie.needs_crowd() || self.simulated.is_empty() {
             let crowd = HonestValues::new(std::iter::empty(), self.honest, self.faulty);
@@ -128,7 +115,6 @@ mod tests {
                 faulty: 2,
                 rounds: 8,
                 flipped: None,
-                own: None,
                 crowds: Arc::clone(&crowds),
             }
         };

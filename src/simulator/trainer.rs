@@ -7,7 +7,7 @@ use rumormill::base::id::{NodeId, Round, Slot};
 use rumormill::base::sample::KeyedRng;
 use rumormill::fault::FaultKind;
 use rumormill::fault::value::{Attacker, Lie};
-use rumormill::fault::value_attack::{Crowds, OwnAttack, SIMULATED_MAX, ValueAttack};
+use rumormill::fault::value_attack::{Crowds, SIMULATED_MAX, ValueAttack};
 use rumormill::learner::{Change, Learner, Replica, Task};
 use rumormill::model::objective::Objective;
 use rumormill::model::params::State;
@@ -33,10 +33,6 @@ pub struct ModelTrainer {
     own_rows: BTreeMap<usize, (Arc<dyn Objective>, usize)>,
     /// How each node lies, if it does.
     lies: Vec<Option<ValueAttack>>,
-    /// The model on flipped labels, of each node that has its own.
-    own_flipped: BTreeMap<usize, Arc<dyn Objective>>,
-    /// The attacks that a user has written, by node.
-    own_attacks: BTreeMap<usize, Arc<dyn OwnAttack>>,
     /// The last round of each node that lies, with the sparse method.
     jobs: BTreeMap<usize, Job>,
     crowds: Crowds,
@@ -86,8 +82,6 @@ impl ModelTrainer {
             learners: Vec::new(),
             own_rows: BTreeMap::new(),
             lies: Vec::new(),
-            own_flipped: BTreeMap::new(),
-            own_attacks: BTreeMap::new(),
             jobs: BTreeMap::new(),
             crowds: Crowds::default(),
             auditors,
@@ -106,18 +100,6 @@ impl ModelTrainer {
     pub fn give_rows(&mut self, node: usize, objective: Arc<dyn Objective>, rows: usize) {
         self.own_rows.insert(node, (objective, rows));
         self.learners[node] = self.learner(node);
-    }
-
-    /// Gives a node that flips labels the model on its flipped rows, before the run.
-    pub fn give_flipped(&mut self, node: usize, flipped: Arc<dyn Objective>) {
-        self.own_flipped.insert(node, flipped);
-        self.lies[node] = self.lie(node);
-    }
-
-    /// Replaces the lie of a faulty node with a user's attack, before the run.
-    pub fn give_attack(&mut self, node: usize, attack: Arc<dyn OwnAttack>) {
-        self.own_attacks.insert(node, attack);
-        self.lies[node] = self.lie(node);
     }
 
     /// A node at the base model.
@@ -141,16 +123,14 @@ impl ModelTrainer {
         let count = honest.clone().count();
         let witness = |pupil: &NodeSpec| SimulatedMember { id: pupil.id, rows: pupil.rows.clone() };
         let rng = KeyedRng::from_seed("rumormill v1 simulated lies", self.seed, node as u64);
-        let flipped = self.own_flipped.get(&node).or(self.subject.flipped.as_ref());
         Some(ValueAttack {
             attacker: Attacker::new(lie, rng),
             simulated: honest.take(SIMULATED_MAX).map(witness).collect(),
             honest: count,
             faulty: self.pupils.len() - count,
             rounds: self.manifest.rounds_total(),
-            flipped: if lie.kind == FaultKind::LabelFlip { flipped.cloned() } else { None },
+            flipped: self.subject.flipped.clone().filter(|_| lie.kind == FaultKind::LabelFlip),
             crowds: Arc::clone(&self.crowds),
-            own: self.own_attacks.get(&node).cloned(),
         })
     }
 

@@ -39,7 +39,6 @@ impl Daemon {
     }
 
     pub(super) async fn finish(mut self, ending: Ending) -> Result<NodeEnd, DaemonError> {
-        let stalled = ending == Ending::TimedOut && self.has_stalled();
         // The peers must still get the last messages.
         while !self.outbox.is_empty() {
             let done = self.disk.next().await;
@@ -83,10 +82,6 @@ impl Daemon {
         let lacking =
             Vec::from_iter(self.presence.lacking(&self.protocol).map(|id| self.names.label(id)));
         let mut status_report = self.inspect().status_report();
-        let mut treatments = Vec::new();
-        if self.protocol.manifest().lab {
-            treatments = self.reports.observer.treatments(&self.protocol);
-        }
         self.disk.close().await?;
         let has_script = self.compute.script.as_ref().is_some_and(|script| !script.is_absent());
         let ((_, counters), network) = if has_script {
@@ -102,10 +97,7 @@ impl Daemon {
             state_hash: Some(hex::encode(report.state_hash)),
             out_of_range: report.out_of_range,
             certified: Some(ending == Ending::Certified),
-            stopped: matches!(ending, Ending::Stopped | Ending::TimedOut) && !stalled,
-            stalled,
-            treatments,
-            curve: status_report.view.points.clone(),
+            stopped: matches!(ending, Ending::Stopped | Ending::TimedOut),
             transport_bytes_out: counters.transport_bytes_out,
             missing,
             ..status_report.line

@@ -5,7 +5,7 @@ use smart_default::SmartDefault;
 
 use super::check::{ROWS_MAX, check_ranges, require};
 use super::{DataMode, Manifest, ManifestError, MethodKind};
-use crate::aggregation::{Aggregator, OwnRule, Rule};
+use crate::aggregation::{Aggregator, Rule};
 use crate::consensus::roster::ROSTER_LEN_MAX;
 use crate::data::shard::Shards;
 use crate::model::direction::{Basis, PAGE_SLOTS, usual_shared_slots};
@@ -77,9 +77,6 @@ pub struct Subspace {
     /// Aggregation rule.
     #[default(Rule::Mean)]
     pub selection: Rule,
-    /// Replaces `selection` among the nodes of one process. No file and no message has it.
-    #[serde(skip)]
-    pub own_rule: OwnRule,
     /// `W`, the number of rounds that enter an origin's momentum in coefficient space.
     #[default(20)]
     pub window: u32,
@@ -156,8 +153,7 @@ impl Manifest {
 
     /// The aggregation rule.
     pub fn rule(&self) -> &'static dyn Aggregator {
-        let named = || (self.ruleset().subspace.aggregator)(self.subspace.selection);
-        self.subspace.own_rule.0.unwrap_or_else(named)
+        (self.ruleset().subspace.aggregator)(self.subspace.selection)
     }
 
     /// Number of slots with which all assignments of a round begin.

@@ -13,7 +13,7 @@
 //! - Cells are separated by commas, semicolons, tabs or blanks, as in the header. An empty cell is an unknown value.
 
 use super::adjacency::{cells, lines, plain_number};
-use super::{ParseError, Parsed, Source};
+use super::{ParseError, Parsed, Source, set_attribute};
 use crate::graph::{Attributes, TopologyBuilder, Weights};
 
 /// The names of the columns that hold the two ends of an edge.
@@ -77,13 +77,14 @@ struct TableHeader {
     columns: Vec<ColumnRole>,
 }
 
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum ColumnRole {
     A,
     B,
-    Attribute(String),
+    Attribute(&'static str),
     Weight,
     Type,
+    Ignored,
 }
 
 impl TableHeader {
@@ -102,9 +103,12 @@ impl TableHeader {
         let column = |i: usize| match names[i].to_ascii_lowercase().as_str() {
             _ if i == a => ColumnRole::A,
             _ if i == b => ColumnRole::B,
+            "rate" => ColumnRole::Attribute("rate"),
+            "latency_ms" => ColumnRole::Attribute("latency_ms"),
+            "loss" => ColumnRole::Attribute("loss"),
             "weight" => ColumnRole::Weight,
             "type" => ColumnRole::Type,
-            name => ColumnRole::Attribute(name.into()),
+            _ => ColumnRole::Ignored,
         };
         let columns = (0..names.len()).map(column).collect();
         Some(Self { separator, ends: [a, b].map(|i| names[i].to_string()), columns })
@@ -131,8 +135,7 @@ impl TableHeader {
                 builder.node_or_add(&cell.text).map_err(|error| source.refuse(cell.offset, error))
             };
             let mut set = |name: &str| {
-                source
-                    .set_attribute(&mut attributes, name, &plain_number(&cell.text, self.separator))
+                set_attribute(&mut attributes, name, &plain_number(&cell.text, self.separator))
                     .map_err(|()| source.expected(cell.offset, format!("a number for {name}")))
             };
             match column {
@@ -141,7 +144,7 @@ impl TableHeader {
                 ColumnRole::Type if cell.text.eq_ignore_ascii_case("directed") => {
                     return Err(source.directed(cell.offset));
                 }
-                ColumnRole::Type => {}
+                ColumnRole::Type | ColumnRole::Ignored => {}
                 _ if cell.text.is_empty() => {}
                 ColumnRole::Attribute(name) => set(name)?,
                 ColumnRole::Weight => {

@@ -1,6 +1,5 @@
 //! Faults of this node, in runs whose manifest allows them.
 
-pub(crate) mod links;
 pub(crate) mod socket_attack;
 
 use std::sync::Arc;
@@ -35,8 +34,6 @@ const SLOW_READ: Duration = Duration::from_secs(1);
 /// How the node misbehaves now, and the parts that carry it out.
 pub(crate) struct Faults {
     keys: Keys,
-    /// What the log calls this node.
-    name: String,
     lab: Option<Lab>,
     pub(super) fault: Option<Fault>,
     /// The fault that the log has named last.
@@ -48,19 +45,10 @@ pub(crate) struct Faults {
 }
 
 impl Faults {
-    pub(super) fn new(lab: Option<Lab>, keys: Keys, name: String) -> Faults {
+    pub(super) fn new(lab: Option<Lab>, keys: Keys) -> Faults {
         let fault = lab.as_ref().and_then(|lab| lab.fault);
         let read_at = Instant::now();
-        Faults {
-            keys,
-            name,
-            lab,
-            fault,
-            logged: None,
-            saboteur: None,
-            socket_attack: None,
-            read_at,
-        }
+        Faults { keys, lab, fault, logged: None, saboteur: None, socket_attack: None, read_at }
     }
 
     pub(crate) fn set_fault(
@@ -148,7 +136,7 @@ impl Faults {
         self.saboteur = saboteur;
         self.besiege(protocol, peers);
         if self.logged.replace(fault) != Some(fault) {
-            warn!("{} misbehaves on request: {fault}", self.name);
+            warn!("{} misbehaves on request: {fault}", crate::storage::identity::short_name(&me));
         }
         Ok(())
     }
@@ -205,7 +193,6 @@ impl Faults {
             rounds: protocol.manifest().rounds_total(),
             flipped,
             crowds: Arc::clone(&lab.crowds),
-            own: lab.own_attack.clone(),
         })
     }
 }

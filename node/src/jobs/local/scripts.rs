@@ -10,13 +10,11 @@ use rumormill_supervisor::Found;
 use rumormill_topology::Topology;
 use tokio::runtime::Runtime;
 
-use super::announce::{announce_ingredients, check_faults};
 use super::args::{LocalArgs, identity, runtime};
 use super::plan::LocalPlan;
 use super::report::Summary;
-use super::results::{Results, write_files};
+use super::results::Results;
 use super::tasks::tasks;
-use super::verdict::Verdict;
 use crate::config::gradient::GradientChoice;
 use crate::config::method::statement;
 use crate::daemon::report::summary::NodeSummary;
@@ -77,7 +75,6 @@ pub(super) fn run(
     let founders = Founders::Members(identities.iter().map(Identity::node_id).collect());
     let plan = LocalPlan::of_scripts(args, topology, founders, sessions)?;
     let LocalPlan { args, prepared, .. } = &plan;
-    check_faults(&plan)?;
     let results = Arc::new(Results::open(args, prepared));
     let manifest = &prepared.manifest;
     let parameters = prepared.task.base.layout().buffers().start;
@@ -93,12 +90,10 @@ pub(super) fn run(
             earlier + 1
         ),
     }
-    if manifest.earlier_trainings == 0 {
-        announce_ingredients(&plan);
-    }
     let started = Instant::now();
     let mut lines = networks.runtime.block_on(tasks(
-        &plan,
+        &plan.cast(),
+        &identities,
         members,
         Some(&results),
         &mut networks.idle,
@@ -112,7 +107,7 @@ pub(super) fn run(
     }
     if sessions.iter().all(|session| session.has_last_model()) {
         // The end of all scripts is the end of the run.
-        for line in lines.iter_mut().filter(|line| !line.stalled) {
+        for line in &mut lines {
             (line.certified, line.stopped) = (Some(true), false);
             line.length.iter_mut().for_each(|length| length.rounds = line.round);
         }
@@ -120,16 +115,11 @@ pub(super) fn run(
     let mut summary = Summary::new(args, topology, started.elapsed().as_secs_f64(), lines);
     (summary.measure, summary.method, summary.step) =
         (Measure::TrainingLoss, Some(manifest.method), None);
-    summary.verdict = Verdict::of(&plan, &summary.per_node, None);
     if args.json {
         crate::console::print(&(serde_json::to_string(&summary)? + "\n"))?;
     }
     // Stdout is the script's.
     crate::console::write_stderr(&summary.to_text());
-    write_files(&plan, &summary, results.path())?;
-    if let Some(verdict) = &summary.verdict {
-        crate::console::write_stderr(&format!("\n{verdict}"));
-    }
     Ok(summary.exit_code())
 }
 
