@@ -125,3 +125,12 @@ pub(crate) fn subject(model: &str, data: &str) -> String {
         false => format!("{} on {data}", model_name(model)),
     }
 }
+
+/// A text for a CSV file. It controls no terminal, and begins with an apostrophe if a spreadsheet
+/// would compute it.
+pub(crate) fn spreadsheet_cell(cell: &str) -> String {
+    let rest = cell.trim_start().strip_prefix(['=', '+', '-', '@']);
+    let is_formula = rest.is_some_and(|rest| rest.contains(char::is_alphanumeric))
+        && cell.trim().parse::<f64>().is_err();
+    format!("{}{}", if is_formula { "'" } else { "" }, printable(cell))
+}

@@ -20,6 +20,8 @@ pub mod program;
 pub mod project;
 pub mod script;
 pub mod storage;
+pub mod study;
 mod system;
+pub mod verdict;
 
 pub use jobs::local::plan::LocalPlan;

@@ -43,8 +43,13 @@ impl ValueAttack {
         let Some(record) = &mut trained.record else { return };
         let (codec, own) = (member.codec(job), member.residual(job.plan.fragment));
         let honest = if honest.is_empty() { &[own] } else { honest };
-        let values = match self.attacker.lie.kind {
-            FaultKind::Against | FaultKind::Apart | FaultKind::Borderline => {
+        let values = match (&self.own, self.attacker.lie.kind) {
+            (Some(attack), _) => {
+                let widened = |row: &&[f32]| row.iter().copied().map(f64::from).collect();
+                let forged = attack.forge(&Vec::from_iter(honest.iter().map(widened)), job.round);
+                forged.into_iter().map(|value| value.clamp(-VALUE_MAX, VALUE_MAX) as f32).collect()
+            }
+            (None, FaultKind::Against | FaultKind::Apart | FaultKind::Borderline) => {
                 self.unnoticed(&codec, honest)
             }
             _ => {

@@ -19,11 +19,19 @@ const REMEMBERED_MAX: usize = 1 << 14;
 /// What the faulty nodes of one process have measured together.
 pub type Crowds = Arc<Mutex<BTreeMap<(Round, Slot), HonestValues>>>;
 
+/// An attack that a user has written.
+pub trait OwnAttack: Send + Sync {
+    /// The numbers that a liar sends in a round. Each row of `honest` has what one honest member
+    /// would send in its place, and the result is as long as a row.
+    fn forge(&self, honest: &[Vec<f64>], round: Round) -> Vec<f64>;
+}
+
 /// A lie about projected gradients, with all that it needs to know.
 pub struct ValueAttack {
     /// How it lies.
     pub attacker: Attacker,
-    /// The honest nodes that the Byzantine member simulates, at most [`SIMULATED_MAX`].
+    /// The honest nodes that the Byzantine member simulates: at most [`SIMULATED_MAX`], or all
+    /// for a user's attack.
     pub simulated: Vec<SimulatedMember>,
     /// Number of honest nodes in the run.
     pub honest: usize,
@@ -35,6 +43,8 @@ pub struct ValueAttack {
     pub flipped: Option<Arc<dyn Objective>>,
     /// What the faulty nodes have measured so far.
     pub crowds: Crowds,
+    /// A user's attack, which replaces the lie of the `attacker`.
+    pub own: Option<Arc<dyn OwnAttack>>,
 }
 
 impl ValueAttack {
@@ -42,8 +52,8 @@ impl ValueAttack {
     pub fn measure(&mut self, learner: &mut Learner, assignment: &Assignment) -> Vec<f64> {
         let flipped = self.flipped.clone();
         self.grads(assignment, |simulated| {
-            let flipped = flipped.as_deref().filter(|_| simulated.is_none());
-            learner.grads(assignment, simulated, flipped)
+            let objective = simulated.map_or(&flipped, |member| &member.objective);
+            learner.grads(assignment, simulated, objective.as_deref())
         })
     }
 
@@ -54,6 +64,10 @@ impl ValueAttack {
         assignment: &Assignment,
         mut measure: impl FnMut(Option<&SimulatedMember>) -> Vec<f64>,
     ) -> Vec<f64> {
+        if let Some(own) = &self.own {
+            let honest = Vec::from_iter(self.simulated.iter().map(|node| measure(Some(node))));
+            return own.forge(&honest, assignment.round);
+        }
         let moment = Moment { round: assignment.round.0, rounds: self.rounds };
         if !self.attacker.lie.needs_crowd() || self.simulated.is_empty() {
             let crowd = HonestValues::new(std::iter::empty(), self.honest, self.faulty);
@@ -107,7 +121,7 @@ mod tests {
         let crowds = Crowds::default();
         let value_attack = |kind| {
             let rng = crate::base::sample::KeyedRng::from_seed("rumormill v1 test", 1, 0);
-            let member = |id| SimulatedMember { id: NodeId([id; 32]), rows: None };
+            let member = |id| SimulatedMember { id: NodeId([id; 32]), rows: None, objective: None };
             ValueAttack {
                 attacker: Attacker::new(Lie::new(kind, None), rng),
                 simulated: vec![member(1), member(2)],
@@ -115,6 +129,7 @@ mod tests {
                 faulty: 2,
                 rounds: 8,
                 flipped: None,
+                own: None,
                 crowds: Arc::clone(&crowds),
             }
         };

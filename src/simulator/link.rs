@@ -66,6 +66,8 @@ impl LinkModel {
 pub struct Links {
     /// Their properties.
     pub model: LinkModel,
+    /// The links with properties of their own, by their lower and their higher end.
+    pub edges: BTreeMap<(usize, usize), LinkModel>,
     /// Bytes of all frames sent so far, including lost frames and packets that were sent again.
     pub bytes: u64,
     /// The partitions, oldest first: groups of nodes that are cut off from all others.
@@ -84,6 +86,7 @@ impl Links {
     pub fn new(model: LinkModel, seed: u64) -> Links {
         Links {
             model,
+            edges: BTreeMap::new(),
             bytes: 0,
             cuts: Vec::new(),
             uploads: BTreeMap::new(),
@@ -91,6 +94,11 @@ impl Links {
             arrivals: BTreeMap::new(),
             rng: KeyedRng::from_seed("rumormill v1 simulated network", seed, 0),
         }
+    }
+
+    /// The properties of the link between two nodes.
+    pub fn between(&self, a: usize, b: usize) -> &LinkModel {
+        self.edges.get(&(a.min(b), a.max(b))).unwrap_or(&self.model)
     }
 
     /// Whether no partition separates two nodes.
@@ -124,24 +132,25 @@ impl Links {
         now: Time,
         open: bool,
     ) -> Option<(Time, bool)> {
-        let cost = self.model.cost(len);
+        let model = self.between(from, to).clone();
+        let cost = model.cost(len);
         self.bytes += cost;
         let sent = self.sent(from, to, cost as f64, now);
-        if !open || self.chance(self.model.loss) {
+        if !open || self.chance(model.loss) {
             return None;
         }
-        let jitter = Time((self.rng.unit_f64() * self.model.jitter.0 as f64) as u64);
-        let mut arrival = sent + self.stretched(self.model.latency + jitter);
+        let jitter = Time((self.rng.unit_f64() * model.jitter.0 as f64) as u64);
+        let mut arrival = sent + self.stretched(model.latency + jitter);
         let packets = (len as f64 / PACKET).ceil();
-        if self.chance(1.0 - (1.0 - self.model.packet_loss).powf(packets)) {
-            arrival = arrival + self.model.round_trip();
+        if self.chance(1.0 - (1.0 - model.packet_loss).powf(packets)) {
+            arrival = arrival + model.round_trip();
         }
-        if !self.chance(self.model.reorder) {
+        if !self.chance(model.reorder) {
             let last = self.arrivals.entry((from, to)).or_default();
             arrival = arrival.max(*last);
             *last = arrival;
         }
-        Some((arrival, self.chance(self.model.duplication)))
+        Some((arrival, self.chance(model.duplication)))
     }
 
     /// When the last byte of a frame leaves the sender.
@@ -153,7 +162,7 @@ impl Links {
             now.max(*free)
         };
         let upload = after(self.uploads.entry(from).or_default(), self.model.upload);
-        let rate = self.model.connection_rate();
+        let rate = self.between(from, to).connection_rate();
         upload.max(after(self.connections.entry((from, to)).or_default(), rate))
     }
 }

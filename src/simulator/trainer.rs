@@ -7,7 +7,7 @@ use rumormill::base::id::{NodeId, Round, Slot};
 use rumormill::base::sample::KeyedRng;
 use rumormill::fault::FaultKind;
 use rumormill::fault::value::{Attacker, Lie};
-use rumormill::fault::value_attack::{Crowds, SIMULATED_MAX, ValueAttack};
+use rumormill::fault::value_attack::{Crowds, OwnAttack, SIMULATED_MAX, ValueAttack};
 use rumormill::learner::{Change, Learner, Replica, Task};
 use rumormill::model::objective::Objective;
 use rumormill::model::params::State;
@@ -33,6 +33,10 @@ pub struct ModelTrainer {
     own_rows: BTreeMap<usize, (Arc<dyn Objective>, usize)>,
     /// How each node lies, if it does.
     lies: Vec<Option<ValueAttack>>,
+    /// The model on flipped labels, of each node that has its own.
+    own_flipped: BTreeMap<usize, Arc<dyn Objective>>,
+    /// The attacks that a user has written, by node.
+    own_attacks: BTreeMap<usize, Arc<dyn OwnAttack>>,
     /// The last round of each node that lies, with the sparse method.
     jobs: BTreeMap<usize, Job>,
     crowds: Crowds,
@@ -82,6 +86,8 @@ impl ModelTrainer {
             learners: Vec::new(),
             own_rows: BTreeMap::new(),
             lies: Vec::new(),
+            own_flipped: BTreeMap::new(),
+            own_attacks: BTreeMap::new(),
             jobs: BTreeMap::new(),
             crowds: Crowds::default(),
             auditors,
@@ -102,6 +108,18 @@ impl ModelTrainer {
         self.learners[node] = self.learner(node);
     }
 
+    /// Gives a node that flips labels the model on its flipped rows, before the run.
+    pub fn give_flipped(&mut self, node: usize, flipped: Arc<dyn Objective>) {
+        self.own_flipped.insert(node, flipped);
+        self.lies[node] = self.lie(node);
+    }
+
+    /// Replaces the lie of a faulty node with a user's attack, after all nodes have got their rows.
+    pub fn give_attack(&mut self, node: usize, attack: Arc<dyn OwnAttack>) {
+        self.own_attacks.insert(node, attack);
+        self.lies[node] = self.lie(node);
+    }
+
     /// A node at the base model.
     fn learner(&self, node: usize) -> Learner {
         let LearningTask { objective, population, base, .. } = &self.subject;
@@ -119,19 +137,42 @@ impl ModelTrainer {
 
     fn lie(&self, node: usize) -> Option<ValueAttack> {
         let lie = self.pupils[node].lie?;
-        let honest = self.pupils.iter().filter(|pupil| pupil.lie.is_none());
+        let honest = (0..self.pupils.len()).filter(|&other| self.pupils[other].lie.is_none());
         let count = honest.clone().count();
-        let witness = |pupil: &NodeSpec| SimulatedMember { id: pupil.id, rows: pupil.rows.clone() };
+        let own = self.own_attacks.get(&node).cloned();
+        let simulated = if own.is_some() {
+            honest.map(|other| self.on_its_own_rows(other)).collect()
+        } else {
+            honest.take(SIMULATED_MAX).map(|other| self.on_common_rows(other)).collect()
+        };
         let rng = KeyedRng::from_seed("rumormill v1 simulated lies", self.seed, node as u64);
+        let flipped = self.own_flipped.get(&node).or(self.subject.flipped.as_ref());
         Some(ValueAttack {
             attacker: Attacker::new(lie, rng),
-            simulated: honest.take(SIMULATED_MAX).map(witness).collect(),
+            simulated,
             honest: count,
             faulty: self.pupils.len() - count,
             rounds: self.manifest.rounds_total(),
-            flipped: self.subject.flipped.clone().filter(|_| lie.kind == FaultKind::LabelFlip),
+            flipped: if lie.kind == FaultKind::LabelFlip { flipped.cloned() } else { None },
             crowds: Arc::clone(&self.crowds),
+            own,
         })
+    }
+
+    /// An honest node as a real liar could simulate it, which lacks the files of other nodes.
+    fn on_common_rows(&self, node: usize) -> SimulatedMember {
+        let NodeSpec { id, rows, .. } = &self.pupils[node];
+        SimulatedMember { id: *id, rows: rows.clone(), objective: None }
+    }
+
+    /// An honest node as a liar that knows everything simulates it.
+    fn on_its_own_rows(&self, node: usize) -> SimulatedMember {
+        let mut member = self.on_common_rows(node);
+        if let Some((objective, rows)) = self.own_rows.get(&node) {
+            member.rows.get_or_insert_with(|| Arc::new((0..*rows as u32).collect()));
+            member.objective = Some(Arc::clone(objective));
+        }
+        member
     }
 
     /// A node's identity.

@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use crate::base::id::{NodeId, Round, Slot};
 use crate::model::direction::Basis;
+use crate::model::objective::Objective;
 use crate::model::params::Update;
 use crate::run::manifest::Manifest;
 use crate::subspace::projected_gradient::Gradient;
@@ -90,4 +91,6 @@ pub struct SimulatedMember {
     pub id: NodeId,
     /// The rows of its data; `None` means all.
     pub rows: Option<Arc<Vec<u32>>>,
+    /// The model on its data, if these are not the Byzantine member's.
+    pub objective: Option<Arc<dyn Objective>>,
 }

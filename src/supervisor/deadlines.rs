@@ -29,7 +29,7 @@ pub struct Deadlines {
     pub last_steps: Time,
     /// The same wait, if the node has not met any member since it has started.
     pub last_steps_unmet: Time,
-    /// For other members to take over the vote of a node that leaves.
+    /// For the voters to agree that a node leaves, and to take over its vote.
     pub handover: Time,
     /// For the neighbors of the only voter to get its last height.
     pub last_height: Time,

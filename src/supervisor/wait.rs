@@ -55,7 +55,7 @@ pub enum Awaited {
     RunEnd,
     /// Members that come after the run's end.
     LateMembers,
-    /// Members that take over this node's vote.
+    /// The voters, to agree that this node leaves. They take over its vote, if it has one.
     Handover,
     /// The node, to write its model and stop.
     NodeStop,
@@ -144,7 +144,7 @@ impl fmt::Display for Awaited {
             Awaited::LastSteps => "the run to take your script's last steps",
             Awaited::RunEnd => "the end of the run",
             Awaited::LateMembers => "members that come late",
-            Awaited::Handover => "other members to take over this node's vote",
+            Awaited::Handover => "the voters to agree that this node leaves",
             Awaited::NodeStop => "the node to write its model and stop",
             Awaited::ScriptExit => "your script to exit",
             Awaited::Restart => "the next start of your script",

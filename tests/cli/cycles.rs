@@ -53,7 +53,9 @@ fn cycles(sources: &BTreeMap<String, String>) -> Vec<Vec<&str>> {
 fn no_file_of_the_commands_is_part_of_an_import_cycle() {
     let crate_root = root().join("node/src");
     let mut modules = BTreeMap::new();
-    for file in ["cli", "jobs", "member"].iter().flat_map(|name| sources(&crate_root.join(name))) {
+    for file in
+        ["cli", "study", "jobs", "member"].iter().flat_map(|name| sources(&crate_root.join(name)))
+    {
         let path = file.strip_prefix(&crate_root).unwrap().with_extension("");
         let names = path.iter().map(|name| name.to_str().unwrap()).filter(|name| *name != "mod");
         modules.insert(Vec::from_iter(names).join("::"), std::fs::read_to_string(&file).unwrap());

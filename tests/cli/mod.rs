@@ -11,6 +11,8 @@ pub(crate) mod page;
 #[cfg(target_os = "linux")]
 pub(crate) mod service;
 pub(crate) mod shown;
+pub(crate) mod study;
 pub(crate) mod systems;
+pub(crate) mod verdict;
 pub(crate) mod which_run;
 pub(crate) mod wrong_input;

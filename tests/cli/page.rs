@@ -76,11 +76,8 @@ fn a_node_shows_its_run_to_its_own_machine_only() {
     usually(loss(points.len() - 1) < loss(0));
 }
 
-#[test]
-#[ignore = "tools: needs Chromium"]
-fn a_browser_draws_members_curves_and_classes() {
-    let home = Home::empty();
-    let (_running, port) = node_with_page(&home.path(""));
+/// The page after a browser has run its script.
+fn rendered(home: &Home, port: &str) -> String {
     let url = &format!("http://127.0.0.1:{port}/");
     let profile = folder();
     let mut command = home.command_of("chromium");
@@ -92,7 +89,30 @@ fn a_browser_draws_members_curves_and_classes() {
     if Command::new("id").arg("-u").output().is_ok_and(|id| id.stdout == b"0\n") {
         command.arg("--no-sandbox");
     }
-    let page = run_command(&mut command).stdout;
+    run_command(&mut command).stdout
+}
+
+#[test]
+#[ignore = "tools: needs Chromium"]
+fn a_browser_marks_injected_faults_and_has_the_graphs_names() {
+    let home = Home::new();
+    std::fs::write(home.path("line.edges"), "a b\nb c\nc <i>d").unwrap();
+    let line = "local --topology line.edges --faulty @<i>d:zero --data clean.csv --model softmax \
+                --rounds 80000 --gradient-rate 5 --page 127.0.0.1:0";
+    let running = Running::start(&mut home.command(line));
+    let line = running.wait_for("watch it at http://127.0.0.1:");
+    let page = rendered(&home, line.trim_end_matches('/').rsplit(':').next().unwrap());
+    assert!(page.contains("&lt;i&gt;d</bdi><span class=\"fault\">fault: zero"), "{page}");
+    assert_eq!(page.matches("stroke-dasharray=\"4 3\"").count(), 1, "{page}");
+    assert!(page.contains(">b</text>") && page.contains("would cut it"), "{page}");
+}
+
+#[test]
+#[ignore = "tools: needs Chromium"]
+fn a_browser_draws_members_curves_and_classes() {
+    let home = Home::empty();
+    let (_running, port) = node_with_page(&home.path(""));
+    let page = rendered(&home, &port);
     assert!(page.contains("softmax on digits"), "{page}");
     assert!(page.contains("<circle") && page.contains("<polyline"), "{page}");
     assert!(page.contains("<th>recall</th>") && page.contains(" %</td>"), "{page}");

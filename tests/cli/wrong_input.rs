@@ -481,7 +481,7 @@ fn vector_algorithms_refuse_what_does_not_fit_them() {
     local(&["--algorithm", "gossip", "--selection", "nna"], 2, &["--selection", "gossip"]);
     let absent = folder.path().join("absent").join("trace.csv");
     local(&["--algorithm", "gossip", "--trace", text(&absent)], 2, &["--trace", "absent"]);
-    local(&["--trace", "trace.csv"], 2, &["--trace", "--algorithm"]);
+    local(&["--trace", text(&absent)], 2, &["--trace", "absent"]);
     local(&["--algorithm", "one-byte-dadao", "--model", "mlp:4"], 1, &["convex", "softmax"]);
     let without = ["--algorithm", "dadao", "--model", "softmax", "--penalty", "0"];
     local(&without, 1, &["strong convexity", "--penalty"]);

@@ -1,17 +1,9 @@
 //! Plays the plan of `rumormill local` in the simulator.
 
-use std::sync::Arc;
-
-use rumormill::base::id::NodeId;
-use rumormill::base::keys::Keys;
 use rumormill::base::time::Time;
-use rumormill::fault::value::Lie;
 use rumormill::model::objective::{Scratch, Split};
-use rumormill::protocol::GradientClock;
 use rumormill_node::LocalPlan;
-use rumormill_simulator::link::LinkModel;
-use rumormill_simulator::network::Simulation;
-use rumormill_simulator::trainer::{Auditors, LearningTask, ModelTrainer, NodeSpec};
+use rumormill_node::study::simulated::{id, network};
 
 use crate::support::{Home, text};
 
@@ -31,10 +23,6 @@ pub(crate) struct Learned {
     pub(crate) excluded: Vec<usize>,
 }
 
-fn id(node: usize) -> NodeId {
-    Keys::simulated(node as u64).id()
-}
-
 /// Runs `local` with these flags, which may name files of `home`. The honest nodes must end with
 /// one model.
 pub(crate) fn simulate(home: &Home, flags: &str) -> Learned {
@@ -44,12 +32,11 @@ pub(crate) fn simulate(home: &Home, flags: &str) -> Learned {
     };
     let words = Vec::from_iter(flags.split_whitespace().map(with_path));
     let plan = LocalPlan::from_flags(&words, id, &[]).expect(flags);
-    let mut network = network(&plan);
-    network.start_all();
+    let mut network = network(&plan).expect(flags);
     assert!(network.run(LIMIT), "{flags}: {}", network.protocol(0).missing());
     let model = network.trainer.state(0);
-    for (node, fault) in plan.faults.iter().enumerate() {
-        assert!(fault.is_some() || network.trainer.state(node) == model, "{flags}: node {node}");
+    for node in plan.honest() {
+        assert!(network.trainer.state(node) == model, "{flags}: node {node}");
     }
     let objective = plan.prepared.task.objective().unwrap();
     let quality = objective.quality(model, Split::Test, &mut Scratch::default());
@@ -63,46 +50,6 @@ pub(crate) fn simulate(home: &Home, flags: &str) -> Learned {
     }
 }
 
-fn network(plan: &LocalPlan) -> Simulation<ModelTrainer> {
-    let manifest = plan.prepared.manifest.clone();
-    let mut configs = plan.configs(&Vec::from_iter((0..plan.faults.len()).map(id)));
-    for config in &mut configs {
-        // The share of nodes that probe follows from this machine's cores. Here, each has its own.
-        if let GradientClock::Share(_) = config.clock {
-            config.clock = GradientClock::of(manifest.method);
-        }
-    }
-    let seed = manifest.seed;
-    let edges = plan.topology.ends();
-    Simulation::new(manifest, configs, edges, LinkModel::default(), seed, trainer(plan))
-}
-
-fn trainer(plan: &LocalPlan) -> ModelTrainer {
-    let run = &plan.prepared;
-    let nodes = plan.faults.len();
-    let seed = run.manifest.seed;
-    let shards =
-        run.shards.are_dealt().then(|| run.shards.split(&run.labels(), nodes, seed).unwrap());
-    let spec = |node: usize| NodeSpec {
-        id: id(node),
-        rows: shards.as_ref().map(|shards| Arc::new(shards[node].clone())),
-        lie: plan.faults[node].map(|fault| Lie::new(fault.kind, fault.factor)),
-    };
-    let task = LearningTask {
-        objective: Arc::clone(run.task.objective().unwrap()),
-        flipped: None,
-        population: run.task.population,
-        base: run.task.base.clone(),
-    };
-    let specs = (0..nodes).map(spec).collect();
-    let mut trainer = ModelTrainer::new(&run.manifest, task, specs, Auditors::Honest, seed);
-    for (node, member) in plan.members().unwrap().iter().enumerate() {
-        let objective = Arc::clone(member.task.objective().unwrap());
-        trainer.give_rows(node, objective, member.task.population);
-    }
-    trainer
-}
-
 #[test]
 fn a_seed_repeats_a_run_and_another_one_does_not() {
     for method in ["spsa", "subspace", "sparse"] {
@@ -113,4 +60,23 @@ fn a_seed_repeats_a_run_and_another_one_does_not() {
         assert_eq!(first, again, "{method}");
         assert_ne!(first, other, "{method}");
     }
+}
+
+#[test]
+fn the_delay_and_the_loss_of_a_files_edges_slow_a_run_down() {
+    let home = Home::new();
+    let seconds = |attributes: &str| {
+        let graph = home.path("line.edges");
+        let edges = ["a b", "b c", "c d"].map(|ends| format!("{ends} {attributes}\n"));
+        std::fs::write(&graph, edges.concat()).unwrap();
+        let data = home.path("clean.csv");
+        let flags =
+            ["--topology", text(&graph), "--data", text(&data), "--model=softmax", "--rounds=32"];
+        let plan = LocalPlan::from_flags(&flags.map(String::from), id, &[]).unwrap();
+        let mut network = network(&plan).unwrap();
+        assert!(network.run(LIMIT), "{attributes}");
+        network.now.as_secs_f64()
+    };
+    let [plain, slow, lossy] = ["", "{'latency_ms': 500}", "{'loss': 0.5}"].map(seconds);
+    assert!(slow > 2.0 * plain && lossy > 2.0 * plain, "{plain} {slow} {lossy}");
 }

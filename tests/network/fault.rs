@@ -112,7 +112,7 @@ fn casts_that_cannot_be_are_usage_errors_with_the_reason() {
         (&["--faulty", "4:alie"], "4 of 4 nodes"),
         (&["--faulty", "2:silent"], "R ≥ 3f + 1"),
         (&["--faulty", "@9:zero"], "no such node"),
-        (&["--faulty", "@1:zero,@3:zero", "--family", "ring"], "not connected"),
+        (&["--faulty", "1:attack.py"], "rumormill study"),
         (&["--faulty", "1:zero", "--algorithm", "monna"], "--algorithm rumormill"),
         (&["--baseline"], "--faulty"),
     ] {

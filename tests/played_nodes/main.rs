@@ -123,7 +123,7 @@ fn open_next(sessions: &mut [Arc<Session>]) -> Result<bool> {
 fn plan(flags: &[String], sessions: &[Arc<Session>]) -> Result<LocalPlan> {
     ensure!(!sessions.iter().any(|session| session.has_last_model()), "a script has ended");
     let plan = LocalPlan::from_flags(flags, id, sessions)?;
-    ensure!(plan.faults.iter().all(Option::is_none), "played nodes have no faults");
+    ensure!(plan.liars.is_empty(), "played nodes have no faults");
     plan.members()?;
     Ok(plan)
 }

@@ -17,6 +17,11 @@ use crate::structure;
 /// Up to [`LABELED_NODES_MAX`] nodes, the names are written next to the nodes. Full names, rates, latencies and losses
 /// are titles, which many viewers show.
 pub fn svg(topology: &Topology) -> String {
+    svg_with_faults(topology, &[])
+}
+
+/// The picture of [`svg`], in which the `faulty` nodes are red and have a dashed border.
+pub fn svg_with_faults(topology: &Topology, faulty: &[usize]) -> String {
     let nodes = topology.node_count();
     // The space grows with the number of nodes, within what a screen can show.
     let side = (90.0 * (nodes as f64).sqrt()).clamp(320.0, 4000.0);
@@ -44,10 +49,11 @@ pub fn svg(topology: &Topology) -> String {
         );
     }
     text += "</g>\n<g fill=\"#1f6fb2\" stroke=\"white\">\n";
-    for (&(x, y), name) in places.iter().zip(topology.names()) {
-        let title = escape_xml(name);
+    for (node, &(x, y)) in places.iter().enumerate() {
+        let title = escape_xml(topology.name(node));
+        let style = if faulty.contains(&node) { FAULTY_STYLE } else { "" };
         text += &format!(
-            "<circle cx=\"{x:.2}\" cy=\"{y:.2}\" r=\"{radius:.2}\"><title>{title}</title></circle>\n"
+            "<circle cx=\"{x:.2}\" cy=\"{y:.2}\" r=\"{radius:.2}\"{style}><title>{title}</title></circle>\n"
         );
     }
     text += "</g>\n";
@@ -70,6 +76,9 @@ pub fn svg(topology: &Topology) -> String {
 /// Maximum number of nodes for which names are written.
 pub const LABELED_NODES_MAX: usize = 150;
 const LABEL_LEN_MAX: usize = 16;
+
+const FAULTY_STYLE: &str =
+    " fill=\"#d92d20\" stroke=\"#111\" stroke-width=\"2\" stroke-dasharray=\"4 3\"";
 
 fn shortened(name: &str) -> String {
     match name.chars().nth(LABEL_LEN_MAX) {

@@ -32,7 +32,7 @@ pub struct Edge {
     pub rate: Option<f64>,
     /// One-way delay in milliseconds; finite and not negative.
     pub latency_ms: Option<f64>,
-    /// Fraction of the exchanges that is lost, from 0 to 1.
+    /// Fraction of the messages that is lost, from 0 to 1.
     pub loss: Option<f64>,
 }
 
@@ -43,7 +43,7 @@ pub struct Attributes {
     pub rate: Option<f64>,
     /// One-way delay in milliseconds.
     pub latency_ms: Option<f64>,
-    /// Fraction of the exchanges that is lost.
+    /// Fraction of the messages that is lost.
     pub loss: Option<f64>,
 }
 
@@ -505,6 +505,9 @@ pub enum Warning {
         /// Its other end.
         b: String,
     },
+    /// Edges have numbers under names that mean nothing here, such as `delay`.
+    #[error("these attributes of edges have no effect: {}; only rate, latency_ms and loss do", .0.join(", "))]
+    UnknownAttributes(Vec<String>),
     /// A matrix has numbers on its diagonal, as a mixing matrix has.
     #[error("the diagonal of the matrix is left out: a node exchanges nothing with itself")]
     DiagonalIgnored,

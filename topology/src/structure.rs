@@ -192,15 +192,9 @@ pub fn vertex_connectivity(topology: &Topology) -> Bounds {
     if !articulation_points(topology).is_empty() {
         return Bounds::exactly(1);
     }
-    let joined = |a: usize, b: usize| lists[a].binary_search_by_key(&b, |&(i, _)| i).is_ok();
     let mut flow = DisjointPaths::new(&lists);
     let mut upper = least;
-    let others = (0..n).filter(|&i| i != center && !joined(center, i)).map(|i| (center, i));
-    let around: Vec<_> = lists[center].iter().map(|&(i, _)| i).collect();
-    let pairs = around.iter().enumerate().flat_map(|(index, &a)| {
-        around[index + 1..].iter().filter(move |&&b| !joined(a, b)).map(move |&b| (a, b))
-    });
-    for (from, to) in others.chain(pairs) {
+    for (from, to) in separable_pairs(&lists, center) {
         // Without articulation points, the connectivity is at least 2.
         if upper == 2 {
             break;
@@ -211,6 +205,66 @@ pub fn vertex_connectivity(topology: &Topology) -> Bounds {
         upper = flow.count(from, to, upper);
     }
     Bounds::exactly(upper)
+}
+
+/// Pairs of nodes, of which a smallest vertex cut separates at least one. `center` has the
+/// smallest degree.
+fn separable_pairs(
+    lists: &[Vec<(usize, usize)>],
+    center: usize,
+) -> impl Iterator<Item = (usize, usize)> {
+    let around = &lists[center];
+    let others = (0..lists.len()).filter(move |&i| i != center).map(move |i| (center, i));
+    let neighbors = around
+        .iter()
+        .enumerate()
+        .flat_map(move |(index, &(a, _))| around[index + 1..].iter().map(move |&(b, _)| (a, b)));
+    others
+        .chain(neighbors)
+        .filter(|&(a, b)| lists[a].binary_search_by_key(&b, |&(i, _)| i).is_err())
+}
+
+/// A smallest set of nodes without which the others are disconnected. A complete graph has none.
+/// An edge that loses all messages joins nothing, so the set can be empty.
+///
+/// After [`CONNECTIVITY_WORK_MAX`] visited edges, it is the smallest one found so far.
+pub fn smallest_cut(topology: &Topology) -> Option<Vec<usize>> {
+    if parts_without(topology, |_| false) > 1 {
+        return Some(Vec::new());
+    }
+    let mut lists = topology.adjacency();
+    for list in &mut lists {
+        list.retain(|&(_, edge)| topology.edges()[edge].loss != Some(1.0));
+    }
+    let center = (0..lists.len()).min_by_key(|&i| lists[i].len())?;
+    if lists[center].len() == lists.len() - 1 {
+        return None;
+    }
+    let mut cut = Vec::from_iter(lists[center].iter().map(|&(neighbor, _)| neighbor));
+    let mut flow = DisjointPaths::new(&lists);
+    for (from, to) in separable_pairs(&lists, center) {
+        if cut.len() <= 1 || flow.work > CONNECTIVITY_WORK_MAX {
+            break;
+        }
+        if flow.count(from, to, cut.len()) < cut.len() {
+            cut = flow.frontier();
+        }
+    }
+    Some(cut)
+}
+
+/// The number of parts into which the graph falls without some nodes. An edge that loses all
+/// messages joins nothing.
+pub fn parts_without(topology: &Topology, is_removed: impl Fn(usize) -> bool) -> usize {
+    let mut parts = petgraph::unionfind::UnionFind::new(topology.node_count());
+    let mut count = (0..topology.node_count()).filter(|&node| !is_removed(node)).count();
+    for edge in topology.edges() {
+        let joins = !is_removed(edge.a) && !is_removed(edge.b) && edge.loss != Some(1.0);
+        if joins && parts.union(edge.a, edge.b) {
+            count -= 1;
+        }
+    }
+    count
 }
 
 /// Maximum number of edges that [`vertex_connectivity`] visits before it gives bounds: some seconds.
@@ -250,6 +304,13 @@ impl<'a> DisjointPaths<'a> {
         self.after.fill(None);
         self.work += self.lists.len();
         (0..enough).find(|_| !self.augment(from, to)).unwrap_or(enough)
+    }
+
+    /// The nodes at which the last search got stuck. If it has failed, they are a smallest cut.
+    fn frontier(&self) -> Vec<usize> {
+        let is_passed = |node: usize| self.seen_exit[node].0 == self.searches;
+        let borders = |node: usize| self.lists[node].iter().any(|&(other, _)| is_passed(other));
+        (0..self.lists.len()).filter(|&node| !is_passed(node) && borders(node)).collect()
     }
 
     /// Finds one more path through entries and exits, and reroutes the paths that it crosses.
@@ -338,6 +399,36 @@ mod tests {
 
     fn graph(family: Family, nodes: usize) -> Topology {
         generate(family, nodes, Parameters::default(), 2).unwrap()
+    }
+
+    #[test]
+    fn a_smallest_cut_disconnects_the_graph_and_has_the_size_of_its_connectivity() {
+        let mut random = crate::random::Random::new("cuts", 0);
+        let mut inner_cuts = 0;
+        for _ in 0..300 {
+            // Two dense halves with few edges between them.
+            let pairs = (0..12).flat_map(|a| (0..a).map(move |b| (b, a)));
+            let edges =
+                pairs.filter(|(a, b)| random.unit() < if a / 6 == b / 6 { 0.9 } else { 0.1 });
+            let graph = Topology::from_edges(12, edges).unwrap();
+            if !graph.is_connected() {
+                continue;
+            }
+            let cut = smallest_cut(&graph).unwrap();
+            assert_eq!(Some(cut.len()), vertex_connectivity(&graph).exact());
+            assert!(parts_without(&graph, |node| cut.contains(&node)) > 1);
+            inner_cuts += usize::from((0..12).all(|node| graph.degree(node) > cut.len()));
+        }
+        assert!(inner_cuts > 50, "{inner_cuts}");
+        assert_eq!(smallest_cut(&Topology::from_edges(2, [(0, 1)]).unwrap()), None);
+    }
+
+    #[test]
+    fn an_edge_that_loses_everything_is_no_way_around_a_cut() {
+        let cut = |text| smallest_cut(&crate::format::parse(text, None).unwrap().topology);
+        assert_eq!(cut("a b\nb c\nc a {'loss': 0.9}"), None);
+        assert_eq!(cut("a b\nb c\nc a {'loss': 1}"), Some(vec![1]));
+        assert_eq!(cut("a b\nb c {'loss': 1}"), Some(vec![]));
     }
 
     #[test]

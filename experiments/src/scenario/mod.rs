@@ -141,25 +141,6 @@ pub struct SeedRun {
     /// Number of different models among the honest nodes that are up; `None` for algorithms that do not promise equal
     /// models.
     pub models: Option<usize>,
-    /// How the first honest node that is up sees every node at the end.
-    pub assessments: Vec<Assessment>,
-}
-
-/// What an honest node knows about another node.
-#[derive(Clone, Copy, Debug)]
-pub struct Assessment {
-    /// The node.
-    pub node: usize,
-    /// The first round in which its records had no weight because it was suspected.
-    pub suspected_from: Option<u64>,
-    /// The round from which its records have no weight, because it was excluded.
-    pub excluded_from: Option<u64>,
-    /// Correlation of its bytes with the auditors' repetitions.
-    pub audit_score: Option<f64>,
-    /// Mean trust over the rounds before its exclusion, in [−1, 1]; `None` if the rule does not compare nodes.
-    pub trust: Option<f64>,
-    /// Mean weight over the same rounds, divided by the mean weight of all nodes.
-    pub weight: Option<f64>,
 }
 
 impl SeedRun {

@@ -319,6 +319,12 @@ fn read_graph(path: &Path) -> Result<Topology, String> {
     let format = Format::from_path_suffix(&path.to_string_lossy());
     let parsed = parse(&text, format).map_err(|error| named(error.to_string()))?;
     parsed.topology.require_connected().map_err(|error| named(error.to_string()))?;
+    if parsed.topology.edges().iter().any(|edge| edge.latency_ms.or(edge.loss).is_some()) {
+        eprintln!(
+            "warning: {}",
+            named("latency_ms and loss of edges have no effect here; set [link]".into())
+        );
+    }
     Ok(parsed.topology)
 }
 

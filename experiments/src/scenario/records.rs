@@ -9,7 +9,6 @@ use rumormill::base::keys::Keys;
 use rumormill::base::sample::KeyedRng;
 use rumormill::base::time::Time;
 use rumormill::data::shard::Shards;
-use rumormill::fault::wire::ProtocolAttack;
 use rumormill::model::direction::usual_slots;
 use rumormill::model::objective::{Scratch, Split};
 use rumormill::model::params::State;
@@ -20,6 +19,8 @@ use rumormill::sparse::settings::Sparse;
 use rumormill::subspace::calibrate::{RangeTest, scales};
 use rumormill::subspace::learning_rate::StepChoice;
 use rumormill::subspace::projected_gradient::Gradient;
+use rumormill_node::study::simulated::{Network, observe, sabotage};
+use rumormill_node::verdict::outcome::Outcome;
 use rumormill_simulator::network::{Simulation, founders};
 use rumormill_simulator::trainer::{LearningTask, ModelTrainer, NodeSpec};
 use rumormill_topology::Topology;
@@ -27,7 +28,7 @@ use rumormill_topology::rate::exchanges_per_gradient;
 
 use super::plan::{Plan, clock_seed, neighbor_parts};
 use super::trace::{Sample, Sampler};
-use super::{Assessment, SeedRun, Usage, Verdict};
+use super::{SeedRun, Usage, Verdict};
 
 /// Model seconds after which a run that does not end by itself has failed: one day.
 const TIME_LIMIT_S: f64 = 86_400.0;
@@ -37,9 +38,6 @@ const STANDSTILL_S: f64 = 1_800.0;
 
 /// Seconds that a finished node waits for others. It is long, because partitions may be long.
 const LINGER_S: f64 = 3_600.0;
-
-/// A simulated network with real models.
-type Network = Simulation<ModelTrainer>;
 
 /// The manifest and the base model of a seed.
 fn prepare(plan: &Plan, seed: u64) -> Result<(Manifest, State), Usage> {
@@ -162,17 +160,13 @@ pub(crate) fn network_of(
     let pupils = keys.iter().zip(rows).zip(&plan.lies);
     let pupils = pupils.map(|((keys, rows), &lie)| NodeSpec { id: keys.id(), rows, lie }).collect();
     let trainer = ModelTrainer::new(&manifest, subject, pupils, scenario.run.auditors, seed);
-    let breaks = |node: usize| plan.lies[node].map(|lie| lie.kind).filter(|kind| !kind.is_value());
-    let saboteur = |node: usize| {
-        let rng = KeyedRng::from_seed("rumormill v1 simulated saboteur", seed, node as u64);
-        let run = manifest.run_id();
-        Some(ProtocolAttack::new(breaks(node)?, manifest.clone(), run, keys[node].clone(), rng))
-    };
     let link = scenario.link.model();
     let mut network =
         Simulation::new(manifest.clone(), configs, topology.ends(), link, seed, trainer);
     for (node, pass_time) in plan.pass_times(seed).enumerate() {
-        network.nodes[node].saboteur = saboteur(node);
+        if let Some(lie) = plan.lies[node] {
+            sabotage(&mut network, node, lie.kind);
+        }
         network.nodes[node].pass_time = pass_time;
     }
     plan.actions().into_iter().for_each(|(time, action)| network.plan(time, action));
@@ -183,6 +177,12 @@ pub(crate) fn network_of(
         presence.plan(&mut network, &Vec::from_iter(plan.honest()), span_s, rng);
     }
     Ok(network)
+}
+
+/// Runs a seed as `rumormill study` does: without a trace, and with the treatment of each node.
+pub(crate) fn outcome(plan: &Plan, seed: u64) -> Result<Outcome, Usage> {
+    let limit = std::time::Duration::from_secs_f64(STANDSTILL_S);
+    Ok(observe(&mut network(plan, seed)?, &Vec::from_iter(plan.honest()), limit, &|| false))
 }
 
 /// Runs a seed. `watch` gets every sample.
@@ -199,13 +199,9 @@ pub fn run(plan: &Plan, seed: u64, watch: &mut dyn FnMut(&Sample)) -> Result<See
     let end = plan.scenario.time_s.unwrap_or(TIME_LIMIT_S);
     let mut samples: Vec<Sample> = Vec::new();
     let mut moved_s = 0.0;
-    let mut judged = Judged::default();
     let verdict = loop {
         let time = (samples.len() as f64 * span).min(end);
         let idle = network.run(Time::from_secs_f64(time));
-        if let Some(witness) = protocols(plan, &network).next() {
-            judged.look(witness);
-        }
         let done = idle || is_settled(plan, &network);
         // The last sample of a finished run is taken at its last event.
         let time = if done { network.now.as_secs_f64() } else { time };
@@ -229,46 +225,7 @@ pub fn run(plan: &Plan, seed: u64, watch: &mut dyn FnMut(&Sample)) -> Result<See
     };
     report_news(plan, &network, seed);
     report_pace(plan, &network, seed);
-    let assessments = assessments(plan, &network, &judged);
-    Ok(SeedRun { seed, verdict, samples, models: Some(models(plan, &network)), assessments })
-}
-
-/// Trust and weights in the rounds that the first honest node closed.
-#[derive(Default)]
-struct Judged {
-    /// By round, then by origin. Rounds that were certified long before a look are missing.
-    rounds: BTreeMap<u64, (Vec<f64>, Vec<f64>)>,
-}
-
-impl Judged {
-    fn look(&mut self, witness: &Protocol) {
-        // Reads all rounds that the node still holds, because their values may have changed since the last look.
-        let held = (0..witness.training().round().0)
-            .rev()
-            .map(|round| (round, witness.weights(Round(round))));
-        let held = held.skip_while(|(_, update)| update.is_none());
-        for (round, update) in held.map_while(|(round, update)| Some((round, update?))) {
-            self.rounds.insert(round, (update.trust, update.weights));
-        }
-    }
-
-    /// Mean trust and mean weight of an origin before a round. The weight is divided by the mean over all origins.
-    fn means(&self, origin: usize, until: u64) -> (Option<f64>, Option<f64>) {
-        let rounds = self.rounds.range(..until).map(|(_, judged)| judged);
-        let (mut trust, mut weight, mut all, mut trusted) = (0.0, 0.0, 0.0, 0);
-        for (trusts, weights) in rounds {
-            if let Some(value) = trusts.get(origin) {
-                trust += value;
-                trusted += 1;
-            }
-            if let Some(value) = weights.get(origin) {
-                weight += value;
-                all += weights.iter().sum::<f64>() / weights.len() as f64;
-            }
-        }
-        let share = (all > 0.0).then_some(weight / all);
-        ((trusted > 0).then(|| trust / f64::from(trusted)), share)
-    }
+    Ok(SeedRun { seed, verdict, samples, models: Some(models(plan, &network)) })
 }
 
 /// Prints the exclusions and replaced heights that the first honest node saw, on stderr.
@@ -319,37 +276,6 @@ fn report_pace(plan: &Plan, network: &Network, seed: u64) {
         100.0 * stats.idle.as_secs_f64() / stats.running.as_secs_f64().max(1e-9),
         stats.running.as_secs_f64()
     );
-}
-
-fn assessments(plan: &Plan, network: &Network, judged: &Judged) -> Vec<Assessment> {
-    let Some(witness) = up(plan, network).next() else { return Vec::new() };
-    let (events, witness) = (&network.nodes[witness].events, network.protocol(witness));
-    let suspected_from = |id| {
-        events.iter().find_map(|(_, event)| match event {
-            Event::Suspected { origins, from } if origins.contains(&id) => Some(from.0),
-            _ => None,
-        })
-    };
-    let excluded = witness.state().excluded();
-    let scores = witness.audit_scores();
-    let nodes = 0..plan.nodes;
-    nodes
-        .filter_map(|node| {
-            let id = network.trainer.id(node);
-            let origin = witness.state().roster().origin(&id)?;
-            let per_height = u64::from(witness.manifest().rounds_per_height);
-            let excluded_from = excluded.get(&origin).map(|from| from * per_height);
-            let (trust, weight) = judged.means(origin.index(), excluded_from.unwrap_or(u64::MAX));
-            Some(Assessment {
-                node,
-                suspected_from: suspected_from(id).map(|from| from * per_height),
-                excluded_from,
-                audit_score: scores[origin.index()],
-                trust,
-                weight,
-            })
-        })
-        .collect()
 }
 
 /// Honest nodes that are up.

@@ -169,20 +169,23 @@ fn every_lie_leaves_honest_nodes_agreed() {
 }
 
 #[test]
-fn an_attacker_is_suspected_before_it_is_excluded_and_nobody_else_is() {
+fn an_attacker_is_left_out_before_it_is_excluded_and_nobody_else_is() {
     let text = "nodes = 7\n[graph]\nfamily = \"complete\"\n[run]\nrounds = 60\nrounds_per_height = 2\n\
                 step = 0.1\nselection = \"stack\"\nredundancy = 3\naudit_permille = 100\n\
                 [[fault]]\ncount = 2\nkind = \"sign-flip\"\n";
     let (plan, outcomes) = ran(text, "model = \"softmax\"");
     assert_eq!(outcomes[0].verdict, Verdict::Agreed);
-    for node in &outcomes[0].assessments {
-        if plan.lies[node.node].is_some() {
+    let members = super::records::outcome(&plan, outcomes[0].seed).unwrap().members;
+    assert_eq!(members.len(), plan.nodes);
+    for (node, lie) in members.iter().zip(&plan.lies) {
+        if lie.is_some() {
             assert!(
-                node.suspected_from.is_some() && node.suspected_from < node.excluded_from,
+                node.left_out_by_round.is_some()
+                    && node.left_out_by_round < node.excluded_from_round,
                 "{node:?}"
             );
         } else {
-            assert_eq!(node.excluded_from, None, "{node:?}");
+            assert_eq!(node.excluded_from_round, None, "{node:?}");
         }
     }
 }

@@ -314,7 +314,7 @@ pub fn run(plan: &Plan, seed: u64, watch: &mut dyn FnMut(&Sample)) -> Result<See
             break Verdict::Done;
         }
     };
-    Ok(SeedRun { seed, verdict, samples, models: None, assessments: Vec::new() })
+    Ok(SeedRun { seed, verdict, samples, models: None })
 }
 
 fn sample(driver: &Driver, time_s: f64, gradients: &mut Oracle<'_>) -> Sample {

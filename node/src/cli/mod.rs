@@ -36,6 +36,7 @@ struct Cli {
 #[derive(Subcommand)]
 enum Command {
     Local(Box<jobs::local::args::LocalArgs>),
+    Study(Box<crate::study::args::StudyArgs>),
     Look(Box<model::look::LookArgs>),
     Share(Box<jobs::share::args::ShareArgs>),
     Join(Box<jobs::join::args::JoinArgs>),
@@ -103,6 +104,7 @@ impl Command {
         matches!(
             self,
             Command::Local(_)
+                | Command::Study(_)
                 | Command::Node(_)
                 | Command::Join(_)
                 | Command::Share(_)
@@ -162,6 +164,8 @@ fn run() -> ExitCode {
         // Lines of the log would destroy the view.
         _ if cli.command.has_view() => "off",
         Command::Local(_) | Command::Doctor(_) | Command::Predict(_) => "warn",
+        // Its many runs would each warn of their faults.
+        Command::Study(_) => "off",
         _ => "info",
     };
     let LogArgs { log: level, log_format } = &cli.log;
@@ -174,6 +178,7 @@ fn run() -> ExitCode {
     }
     let result = match &cli.command {
         Command::Local(args) => train::local::run(args),
+        Command::Study(args) => train::study::run(args),
         Command::Look(args) => model::look::run(args),
         Command::Share(args) => train::share::run(args),
         Command::Join(args) => train::join::run(args),

@@ -11,7 +11,7 @@ use rumormill::data::schema::Schema;
 use rumormill::data::shard::Shards;
 use rumormill::model::direction::{PAGE_SLOTS, different_slots, usual_slots};
 use rumormill::model::math::Math;
-use rumormill::model::objective::ModelSpec;
+use rumormill::model::objective::{ModelSpec, Objective};
 use rumormill::model::params::State;
 use rumormill::run::continuation::Continuation;
 use rumormill::run::manifest::{
@@ -364,6 +364,26 @@ impl RunArgs {
 }
 
 impl Prepared {
+    /// Replaces the model with one that a user has written in Rust for the same rows, and searches
+    /// its learning rate. Only nodes of this process can train such a run.
+    ///
+    /// # Errors
+    /// The run has another method than SPSA, or the model's first parameters are not finite.
+    pub fn replace_model(&mut self, objective: Arc<dyn Objective>) -> Result<()> {
+        ensure!(self.manifest.method == MethodKind::Spsa, "an own model needs --method spsa");
+        let base = State::from_base(objective.tensors(), objective.base(self.manifest.seed))?;
+        self.manifest.subspace.slots_per_round = usual_slots(base.layout().dim());
+        self.manifest.subspace.scales.clear();
+        self.task = TrainingTask::new(objective, &self.dataset, base);
+        self.manifest.base_hash = self.task.hash_of(&self.task.base);
+        let mut trials = range_test(self, Gradient::Probe)?;
+        let exponent = trials.scale_exponent(Round(0));
+        let step = trials.step();
+        self.manifest.subspace.scale_exponent = exponent;
+        self.manifest.step_24 = ((step * f64::from(1 << 24)).round() as u32).max(1);
+        Ok(self.manifest.check()?)
+    }
+
     /// Measures how long this machine needs for a gradient of a run that was made before.
     pub fn time_gradient(&mut self, gradient: Gradient) -> Result<()> {
         let mut range_test = range_test(self, gradient)?.with_rows(self.manifest.batch);

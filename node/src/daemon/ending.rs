@@ -38,7 +38,24 @@ impl Daemon {
         is_removed.then_some(Refusal::Removed).or(told)
     }
 
+    /// Says what follows for a node whose leaving the voters have not decided in time.
+    pub(super) fn tell_failed_handover(&self) {
+        let state = self.protocol.state();
+        let origin = state.roster().origin(&self.protocol.id());
+        if origin.is_some_and(|me| state.voters().voting().contains(&me)) {
+            tracing::warn!(
+                "too few voters are there to take over this node's vote. It still has it: start \
+                 the node and leave again when the others are there"
+            );
+        } else {
+            tracing::info!(
+                "the voters have not answered. This node has no vote, so it stops anyway"
+            );
+        }
+    }
+
     pub(super) async fn finish(mut self, ending: Ending) -> Result<NodeEnd, DaemonError> {
+        let stalled = ending == Ending::TimedOut && self.has_stalled();
         // The peers must still get the last messages.
         while !self.outbox.is_empty() {
             let done = self.disk.next().await;
@@ -82,6 +99,10 @@ impl Daemon {
         let lacking =
             Vec::from_iter(self.presence.lacking(&self.protocol).map(|id| self.names.label(id)));
         let mut status_report = self.inspect().status_report();
+        let mut treatments = Vec::new();
+        if self.protocol.manifest().lab {
+            treatments = self.reports.observer.treatments(&self.protocol);
+        }
         self.disk.close().await?;
         let has_script = self.compute.script.as_ref().is_some_and(|script| !script.is_absent());
         let ((_, counters), network) = if has_script {
@@ -97,7 +118,10 @@ impl Daemon {
             state_hash: Some(hex::encode(report.state_hash)),
             out_of_range: report.out_of_range,
             certified: Some(ending == Ending::Certified),
-            stopped: matches!(ending, Ending::Stopped | Ending::TimedOut),
+            stopped: matches!(ending, Ending::Stopped | Ending::TimedOut) && !stalled,
+            stalled,
+            treatments,
+            curve: status_report.view.points.clone(),
             transport_bytes_out: counters.transport_bytes_out,
             missing,
             ..status_report.line

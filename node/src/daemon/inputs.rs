@@ -22,6 +22,11 @@ use crate::storage::identity::{name_of, node_of, peer_of};
 use rumormill::learner::script::ScriptEvent;
 impl Daemon {
     pub(super) fn on_network(&mut self, event: NetworkEvent) -> Result<(), DaemonError> {
+        self.links.pass(event, Instant::now()).map_or(Ok(()), |event| self.on_arrival(event))
+    }
+
+    /// Takes an event that no emulated link holds back.
+    pub(super) fn on_arrival(&mut self, event: NetworkEvent) -> Result<(), DaemonError> {
         match event {
             NetworkEvent::Connected { peer, address } => {
                 debug!(%peer, %address, "connected");

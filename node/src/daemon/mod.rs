@@ -21,6 +21,7 @@ use tracing::{error, info, warn};
 use crate::daemon::compute::Compute;
 use crate::daemon::error::DaemonError;
 use crate::daemon::fault::Faults;
+use crate::daemon::fault::links::EmulatedLinks;
 use crate::daemon::peers::names::Names;
 use crate::daemon::peers::presence::Attendance;
 use crate::daemon::peers::private_runs::{Door, unix_s};
@@ -28,6 +29,7 @@ use crate::daemon::peers::{Peering, Peers};
 use crate::daemon::report::api::{Call, Handle, ProgressUpdate};
 use crate::daemon::report::history::History;
 use crate::daemon::report::members;
+use crate::daemon::report::standstill::Standstill;
 use crate::daemon::report::status::Reports;
 use crate::daemon::report::status_report::Inspector;
 use crate::daemon::script::LastStatement;
@@ -84,6 +86,7 @@ pub struct Daemon {
     presence: Attendance,
     names: Names,
     faults: Faults,
+    links: EmulatedLinks,
     throttle: Throttle,
     reports: Reports,
     life: Life,
@@ -93,6 +96,10 @@ pub struct Daemon {
 struct Life {
     started: Instant,
     timeout: Option<Duration>,
+    /// Ends a node of `local` whose run has stalled.
+    standstill: Option<Standstill>,
+    /// Whether the node sends no gradients from its start on.
+    abstains: bool,
     stay: bool,
     /// Whether the node leaves the run when its script does.
     leaves_with_script: bool,
@@ -112,7 +119,7 @@ impl Daemon {
     /// See [`DaemonError`].
     pub fn new(setup: Setup) -> Result<(Daemon, Handle), DaemonError> {
         let keys = Keys::from_seed(setup.identity.seed());
-        let config = Config { unix_s: unix_s(), ..setup.config };
+        let config = Config { unix_s: unix_s(), ..setup.emulation.adapt(setup.config) };
         let network = match setup.network {
             NetworkSource::New(config) => Network::new(setup.identity.to_keypair(), *config)?,
             NetworkSource::Kept(network) => *network,
@@ -170,6 +177,8 @@ impl Daemon {
         let directory = setup.directory.as_deref();
         let history =
             setup.follows_history.then(|| History::new(setup.history_files, setup.dataset));
+        let emulation = setup.emulation;
+        let names = Names::new(directory, &keys, setup.name).with_graph(emulation.names);
 
         let mut daemon = Daemon {
             sync: StateSync::new(
@@ -179,14 +188,15 @@ impl Daemon {
                 protocol.certified(),
                 setup.project,
             ),
-            faults: Faults::new(setup.lab, keys.clone()),
+            faults: Faults::new(setup.lab, keys.clone(), names.label(&keys.id())),
+            links: EmulatedLinks::new(&emulation.links, process),
             peers: Peers::new(
                 setup.neighbors,
                 Door::new(setup.inviter, config.guest.clone()),
                 directory,
             ),
             presence: Attendance::new(process),
-            names: Names::new(directory, &keys, setup.name),
+            names,
             throttle: Throttle::new(setup.limits, directory),
             reports: Reports::new(progress, history, setup.gradient_s, directory, setup.wait),
             compute,
@@ -202,6 +212,8 @@ impl Daemon {
             life: Life {
                 started: Instant::now(),
                 timeout: setup.timeout,
+                standstill: emulation.standstill.map(Standstill::new),
+                abstains: emulation.abstains,
                 stay: setup.stay,
                 leaves_with_script: setup.leaves_with_script,
                 is_guest: setup.is_guest,
@@ -210,6 +222,7 @@ impl Daemon {
                 instance: setup.instance,
             },
         };
+        daemon.reports.graph_tolerance = emulation.tolerance;
         daemon.peers.seek(&mut daemon.network);
         if daemon.protocol.is_started() {
             daemon.compute.take_shard(&daemon.protocol)?;
@@ -255,6 +268,9 @@ impl Daemon {
             );
         }
         self.begin_script()?;
+        if self.life.abstains {
+            self.feed(Input::Follow(true))?;
+        }
         self.throttle()?;
         self.revoke().unwrap_or_else(|error| warn!("{error:#}"));
         self.feed(Input::Wake)?;
@@ -271,6 +287,9 @@ impl Daemon {
                     false => Ending::TimedOut,
                 };
             }
+            if self.has_stalled() {
+                break Ending::TimedOut;
+            }
             if self.compute.trainer.has_failed()
                 || self.refusal().is_some()
                 || self.is_script_passed()
@@ -282,10 +301,7 @@ impl Daemon {
             }
             if self.life.leaving.is_some_and(|since| since.elapsed() > duration(DEADLINES.handover))
             {
-                warn!(
-                    "too few voters are there to take over this node's vote. It still has it: start \
-                     the node and leave again when the others are there"
-                );
+                self.tell_failed_handover();
                 break Ending::Stopped;
             }
             if let Some(since) = self.life.leaving
@@ -327,8 +343,16 @@ impl Daemon {
         self.finish(ending).await
     }
 
+    fn has_stalled(&mut self) -> bool {
+        let Life { standstill, started, .. } = &mut self.life;
+        standstill.as_mut().is_some_and(|own| own.has_stalled(&self.protocol, started.elapsed()))
+    }
+
     /// Lets each part do what is due.
     fn do_chores(&mut self) -> Result<(), DaemonError> {
+        while let Some(event) = self.links.take_due(Instant::now()) {
+            self.on_arrival(event)?;
+        }
         self.protocol.set_time_of_day(unix_s(), self.now());
         self.stated.follow(&self.protocol, &mut self.disk);
         self.presence.note_end(&self.protocol, self.peers.links.keys());
@@ -444,8 +468,9 @@ impl Daemon {
     fn sleep_until_due(&self) -> Duration {
         let now = self.now();
         let due = self.protocol.deadline().map_or(Time(u64::MAX), |due| due.since(now));
+        let arrival = self.links.due().map_or(Duration::MAX, |due| due - Instant::now());
         // At least twice a second, for progress and time-outs.
-        Duration::from_nanos(due.0).min(Duration::from_millis(500))
+        Duration::from_nanos(due.0).min(arrival).min(Duration::from_millis(500))
     }
 
     fn now(&self) -> Time {

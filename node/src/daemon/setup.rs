@@ -14,6 +14,7 @@ use rumormill::run::manifest::Manifest;
 use tokio::sync::watch;
 
 use crate::config::cost::Limits;
+use crate::config::emulation::Emulation;
 use crate::config::fault::Lab;
 use crate::config::prepared::Prepared;
 use crate::config::task::TrainingTask;
@@ -90,6 +91,8 @@ pub struct Setup {
     pub stay: bool,
     /// What the node needs to misbehave, in runs whose manifest allows it.
     pub lab: Option<Lab>,
+    /// Its part in the graph of `local`.
+    pub emulation: Emulation,
     /// Whether the node measures the model while it trains.
     pub follows_history: bool,
     /// Files for these measurements.
@@ -144,6 +147,7 @@ impl Setup {
             timeout: None,
             stay: false,
             lab: None,
+            emulation: Emulation::default(),
             follows_history: false,
             history_files: HistoryFiles::default(),
             gradient_s: None,

@@ -17,6 +17,7 @@ use tokio::task::JoinHandle;
 
 use crate::config::address;
 use crate::config::cost::Limits;
+use crate::config::emulation::Emulation;
 use crate::config::given::Given;
 use crate::config::node_settings::Participation;
 use crate::console::refuse_if;
@@ -146,12 +147,19 @@ pub(crate) struct Options {
     /// Another node that is told to misbehave, by `local --processes`
     #[arg(long, hide = true)]
     pub colluder: Vec<NodeId>,
+    /// A file with this node's part in the graph of `local --processes`
+    #[arg(long, hide = true, value_parser = emulation)]
+    pub emulation: Option<Emulation>,
     /// Stop when stdin ends, which `local --processes` keeps open as long as it lives
     #[arg(long, hide = true)]
     pub with_parent: bool,
     /// Position in the table of `local --processes`
     #[arg(long, hide = true, default_value_t = 0)]
     pub index: usize,
+}
+
+fn emulation(path: &str) -> Result<Emulation> {
+    Ok(serde_json::from_slice(&std::fs::read(path)?)?)
 }
 
 fn edge_share(text: &str) -> Result<(NodeId, f64), String> {

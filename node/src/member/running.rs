@@ -62,6 +62,13 @@ pub(crate) async fn run_together<T: Send + 'static>(
 ) -> Result<Vec<T>> {
     let stopped = remote.stopped()?;
     let _stopper = AbortOnDrop::spawn(async { stop(stopped.await) });
+    join_all(nodes).await
+}
+
+/// Runs each node as a task. Returns their results in order, or the first error.
+pub(crate) async fn join_all<T: Send + 'static>(
+    nodes: impl Iterator<Item = impl Future<Output = Result<T>> + Send + 'static>,
+) -> Result<Vec<T>> {
     let mut running = JoinSet::new();
     for (index, node) in nodes.enumerate() {
         running.spawn(async move { (index, node.await) });

@@ -20,7 +20,7 @@ use crate::member::directory::home;
 use crate::member::export::describe;
 use crate::member::export::export_folder;
 use crate::storage::file::write_atomically;
-use crate::storage::models::{About, MODEL, RunFolder};
+use crate::storage::models::{About, MODEL, RunFolder, kept};
 
 /// Language models with more bytes are only exported.
 const KEPT_BYTES_MAX: u64 = 600_000_000;
@@ -53,6 +53,12 @@ pub(super) const ENDED_FILE: &str = "ended";
 /// Whether the run of a data directory has ended.
 pub(crate) fn has_ended(directory: &Path) -> bool {
     [NAME_FILE, ENDED_FILE].iter().any(|name| directory.join(name).exists())
+}
+
+/// The folder in which the finished run of a data directory has kept its model.
+pub(crate) fn kept_folder(directory: &Path) -> Option<PathBuf> {
+    let name = std::fs::read_to_string(directory.join(NAME_FILE)).ok()?;
+    kept(&home().ok()?).into_iter().find(|model| model.name() == name).map(|model| model.path)
 }
 
 impl Keeper {

@@ -28,6 +28,9 @@ pub const MODEL: &str = "model.safetensors";
 /// The file that says what a run has made. A run that was killed has none.
 const ABOUT: &str = "about.json";
 
+/// The file with the settings and the verdict of a local run that had faults.
+pub(crate) const EXPERIMENT: &str = "experiment.json";
+
 /// What a run has made.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct About {
@@ -174,6 +177,13 @@ pub struct KeptModel {
 }
 
 impl KeptModel {
+    /// The faults that were injected into its run, in the form of `--faulty`.
+    pub fn faults(&self) -> Option<String> {
+        let bytes = std::fs::read(self.path.join(EXPERIMENT)).ok()?;
+        let experiment: serde_json::Value = serde_json::from_slice(&bytes).ok()?;
+        Some(experiment["faulty"].as_str()?.into())
+    }
+
     /// The name of its model.
     pub fn name(&self) -> String {
         name_of(&self.path)

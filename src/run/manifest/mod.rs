@@ -12,7 +12,8 @@ pub use black_box::{BLACK_BOX_PARAMETERS_MAX, BlackBox, FIRST_RATE};
 pub use check::ManifestError;
 pub(crate) use check::require;
 pub use subspace::{
-    HEIGHT_LEN_MAX, LOCAL_STEPS_MAX, LocalSteps, PROBES, SEGMENT_LEN_MAX, SLOTS_MAX, Subspace,
+    HEIGHT_LEN_MAX, LOCAL_STEPS_MAX, LocalSteps, Overrides, PROBES, SEGMENT_LEN_MAX, SLOTS_MAX,
+    Subspace,
 };
 
 use bincode::{Decode, Encode};

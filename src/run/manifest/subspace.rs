@@ -77,6 +77,9 @@ pub struct Subspace {
     /// Aggregation rule.
     #[default(Rule::Mean)]
     pub selection: Rule,
+    /// What an experiment changes among the nodes of one process.
+    #[serde(skip)]
+    pub overrides: Overrides,
     /// `W`, the number of rounds that enter an origin's momentum in coefficient space.
     #[default(20)]
     pub window: u32,
@@ -85,6 +88,23 @@ pub struct Subspace {
     pub beta_permille: u32,
     /// Number of other members' assignments that a node repeats per thousand of its own. Zero turns audits off.
     pub audit_permille: u16,
+}
+
+/// Changes of the aggregation, for experiments. No file and no message has them, so they are no
+/// part of a run's identity, and all values of this type are equal.
+#[derive(Clone, Copy, Default, derive_more::Debug)]
+pub struct Overrides {
+    /// A rule that a user has written. It replaces [`Subspace::selection`].
+    #[debug(skip)]
+    pub rule: Option<&'static dyn Aggregator>,
+    /// Whether large records stay unclipped, to show what an attack does without any defense.
+    pub is_unclipped: bool,
+}
+
+impl PartialEq for Overrides {
+    fn eq(&self, _: &Overrides) -> bool {
+        true
+    }
 }
 
 impl Subspace {
@@ -153,7 +173,8 @@ impl Manifest {
 
     /// The aggregation rule.
     pub fn rule(&self) -> &'static dyn Aggregator {
-        (self.ruleset().subspace.aggregator)(self.subspace.selection)
+        let named = || (self.ruleset().subspace.aggregator)(self.subspace.selection);
+        self.subspace.overrides.rule.unwrap_or_else(named)
     }
 
     /// Number of slots with which all assignments of a round begin.

@@ -95,8 +95,8 @@ impl<T: Trainer> Simulation<T> {
     pub(super) fn answer(&mut self, node: usize, to: NodeId, request: Request) {
         let Some(&other) = self.index.get(&to) else { return };
         let up = self.nodes[other].protocol.is_some();
-        let lost =
-            !up || !self.links.carries(node, other) || self.links.chance(self.links.model.loss);
+        let link = self.links.between(node, other).clone();
+        let lost = !up || !self.links.carries(node, other) || self.links.chance(link.loss);
         let response = (!lost).then(|| match request {
             Request::Manifest => Response::Manifest(Box::new(self.manifest.clone())),
             Request::Checkpoint { .. }
@@ -129,7 +129,7 @@ impl<T: Trainer> Simulation<T> {
                 })
             }
         });
-        let due = self.now + self.links.stretched(self.links.model.round_trip());
+        let due = self.now + self.links.stretched(link.round_trip());
         let input = Input::Response { from: to, response };
         self.agenda.push(due, Happening::Deliver { to: node, input });
     }

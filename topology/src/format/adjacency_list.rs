@@ -27,7 +27,7 @@ const COMMENTS_MAX: usize = 10;
 /// Whether the text is surely meant as an adjacency list. networkx lists each edge once, at the node that comes first.
 /// So every neighbor begins a later line.
 pub(super) fn is_complete(content: &str) -> bool {
-    let source = Source { format: Format::AdjacencyList, content };
+    let source = Source::new(Format::AdjacencyList, content);
     nodes_and_edges(&source).is_ok_and(|lines| {
         lines.has_edge && lines.in_order && lines.firsts.len() == lines.builder.node_count()
     })

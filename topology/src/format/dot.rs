@@ -9,7 +9,7 @@
 
 use std::collections::BTreeMap;
 
-use super::{ParseError, Parsed, Source, set_attribute};
+use super::{ParseError, Parsed, Source};
 use crate::graph::{Attributes, EDGES_MAX, Topology, TopologyBuilder, TopologyError, Weights};
 
 pub(super) fn detect(content: &str) -> bool {
@@ -401,9 +401,9 @@ impl<'a> Parser<'a> {
                     } else if name == "weight" {
                         list.weight = Some(Weights::number(&value));
                     } else if !is_node {
-                        set_attribute(&mut list.attributes, &name, &value).map_err(|()| {
-                            self.source.expected(offset, format!("a number for {name}"))
-                        })?;
+                        self.source.set_attribute(&mut list.attributes, &name, &value).map_err(
+                            |()| self.source.expected(offset, format!("a number for {name}")),
+                        )?;
                     }
                 }
                 self.take_if(&TokenKind::Separator)?;

@@ -21,7 +21,7 @@
 use super::adjacency::{lines, plain_number};
 use super::edge_table;
 use super::json::{members_of, quote};
-use super::{ParseError, Parsed, Source, set_attribute};
+use super::{ParseError, Parsed, Source};
 use crate::graph::{Attributes, Topology, TopologyBuilder, TopologyError, Warning, Weights};
 
 pub(super) fn read(source: &Source<'_>) -> Result<Parsed, ParseError> {
@@ -235,7 +235,7 @@ impl<'a> Line<'a> {
                         if key == "weight" {
                             weight = Some(Weights::number(value));
                         }
-                        set_attribute(attributes, key, value).map_err(|()| {
+                        self.source.set_attribute(attributes, key, value).map_err(|()| {
                             self.source.expected(start, format!("a number for {key}"))
                         })?;
                     }

@@ -13,7 +13,7 @@
 //! - Cells are separated by commas, semicolons, tabs or blanks, as in the header. An empty cell is an unknown value.
 
 use super::adjacency::{cells, lines, plain_number};
-use super::{ParseError, Parsed, Source, set_attribute};
+use super::{ParseError, Parsed, Source};
 use crate::graph::{Attributes, TopologyBuilder, Weights};
 
 /// The names of the columns that hold the two ends of an edge.
@@ -77,14 +77,13 @@ struct TableHeader {
     columns: Vec<ColumnRole>,
 }
 
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq)]
 enum ColumnRole {
     A,
     B,
-    Attribute(&'static str),
+    Attribute(String),
     Weight,
     Type,
-    Ignored,
 }
 
 impl TableHeader {
@@ -103,12 +102,9 @@ impl TableHeader {
         let column = |i: usize| match names[i].to_ascii_lowercase().as_str() {
             _ if i == a => ColumnRole::A,
             _ if i == b => ColumnRole::B,
-            "rate" => ColumnRole::Attribute("rate"),
-            "latency_ms" => ColumnRole::Attribute("latency_ms"),
-            "loss" => ColumnRole::Attribute("loss"),
             "weight" => ColumnRole::Weight,
             "type" => ColumnRole::Type,
-            _ => ColumnRole::Ignored,
+            name => ColumnRole::Attribute(name.into()),
         };
         let columns = (0..names.len()).map(column).collect();
         Some(Self { separator, ends: [a, b].map(|i| names[i].to_string()), columns })
@@ -135,7 +131,8 @@ impl TableHeader {
                 builder.node_or_add(&cell.text).map_err(|error| source.refuse(cell.offset, error))
             };
             let mut set = |name: &str| {
-                set_attribute(&mut attributes, name, &plain_number(&cell.text, self.separator))
+                source
+                    .set_attribute(&mut attributes, name, &plain_number(&cell.text, self.separator))
                     .map_err(|()| source.expected(cell.offset, format!("a number for {name}")))
             };
             match column {
@@ -144,7 +141,7 @@ impl TableHeader {
                 ColumnRole::Type if cell.text.eq_ignore_ascii_case("directed") => {
                     return Err(source.directed(cell.offset));
                 }
-                ColumnRole::Type | ColumnRole::Ignored => {}
+                ColumnRole::Type => {}
                 _ if cell.text.is_empty() => {}
                 ColumnRole::Attribute(name) => set(name)?,
                 ColumnRole::Weight => {

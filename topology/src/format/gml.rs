@@ -19,12 +19,12 @@
 use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::{ParseError, Parsed, Source, set_attribute};
+use super::{ParseError, Parsed, Source};
 use crate::graph::{Attributes, NODES_MAX, TopologyBuilder, TopologyError, Weights};
 
 /// Whether a few plain keys and `graph [` begin the text.
 pub(super) fn detect(content: &str) -> bool {
-    let source = Source { format: super::Format::Gml, content };
+    let source = Source::new(super::Format::Gml, content);
     let mut reader = GmlReader { source: &source, offset: 0 };
     for _ in 0..KEYS_BEFORE_GRAPH_MAX {
         match reader.pair() {
@@ -79,7 +79,7 @@ pub(super) fn read(source: &Source<'_>) -> Result<Parsed, ParseError> {
         let (a, b) = (end("source")?, end("target")?);
         let mut attributes = Attributes::default();
         for (key, value) in &record.fields {
-            set_attribute(&mut attributes, key, value).map_err(|()| {
+            source.set_attribute(&mut attributes, key, value).map_err(|()| {
                 source.expected(record.offset, format!("an edge with a number as {key}"))
             })?;
         }

@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use roxmltree::{Document, Node, ParsingOptions};
 
-use super::{ParseError, Parsed, Source, line_start, set_attribute};
+use super::{ParseError, Parsed, Source, line_start};
 use crate::graph::{Attributes, NAME_LEN_MAX, Topology, TopologyBuilder, TopologyError, Weights};
 
 pub(super) fn read(source: &Source<'_>) -> Result<Parsed, ParseError> {
@@ -178,7 +178,7 @@ fn set(
     attributes: &mut Attributes,
     name: &str,
 ) -> Result<(), ParseError> {
-    set_attribute(attributes, name, element.text().unwrap_or_default()).map_err(|()| {
+    source.set_attribute(attributes, name, element.text().unwrap_or_default()).map_err(|()| {
         let offset = element.first_child().unwrap_or(element).range().start;
         source.expected(offset, format!("a number for {name}"))
     })
@@ -223,7 +223,7 @@ pub(super) fn write(topology: &Topology) -> String {
 }
 
 /// Escapes a text for an attribute value or for the content of an element.
-pub(crate) fn escape_xml(text: &str) -> String {
+pub fn escape_xml(text: &str) -> String {
     let text = text.replace('&', "&amp;").replace('<', "&lt;").replace('>', "&gt;");
     text.replace('"', "&quot;").replace('\'', "&apos;")
 }

@@ -100,6 +100,8 @@ impl<'a> Source<'a> {
         for (name, raw) in members {
             if let Some(field) = attributes.field(name) {
                 *field = self.json(bare_number(raw.get()), &format!("a number for {name}"))?;
+            } else {
+                self.unknown.note(name, raw.get());
             }
         }
         let weight = members.get("weight").map(|raw| raw.get()).filter(|text| *text != "null");

@@ -36,9 +36,10 @@ mod json;
 mod node_link;
 mod petgraph_json;
 mod sparse6;
+mod unknown;
 mod unsupported;
 
-pub(crate) use graphml::escape_xml;
+pub use graphml::escape_xml;
 
 use std::borrow::Cow;
 use std::fmt;
@@ -46,6 +47,7 @@ use std::fmt;
 use thiserror::Error;
 
 use crate::graph::{Attributes, Topology, TopologyBuilder, TopologyError, Warning, bare_number};
+use unknown::UnknownAttributes;
 
 /// A file format. The name in parentheses is its text form.
 #[derive(
@@ -163,7 +165,7 @@ pub fn parse(content: &str, format: Option<Format>) -> Result<Parsed, ParseError
 }
 
 fn read(content: &str, format: Format) -> Result<Parsed, ParseError> {
-    let source = Source { format, content };
+    let source = Source::new(format, content);
     match format {
         Format::PetgraphJson => petgraph_json::read(&source),
         Format::NodeLinkJson => node_link::read(&source),
@@ -395,9 +397,23 @@ pub const CONTENT_LEN_MAX: usize = 1 << 30;
 struct Source<'a> {
     format: Format,
     content: &'a str,
+    unknown: UnknownAttributes,
 }
 
-impl Source<'_> {
+impl<'a> Source<'a> {
+    fn new(format: Format, content: &'a str) -> Self {
+        Source { format, content, unknown: UnknownAttributes::default() }
+    }
+
+    /// Sets the attribute with this name, or notes that the name is unknown.
+    fn set_attribute(&self, attributes: &mut Attributes, name: &str, text: &str) -> Result<(), ()> {
+        match attributes.field(name) {
+            Some(field) => *field = Some(bare_number(text).parse().map_err(drop)?),
+            None => self.unknown.note(name, text),
+        }
+        Ok(())
+    }
+
     fn expected(&self, offset: usize, expected: impl Into<String>) -> ParseError {
         self.expected_but(offset, expected, snippet(self.content, offset))
     }
@@ -421,7 +437,7 @@ impl Source<'_> {
     }
 
     fn finish(&self, builder: TopologyBuilder) -> Result<Parsed, ParseError> {
-        let (topology, warnings) =
+        let (topology, mut warnings) =
             builder.finish().map_err(|error| self.refuse(self.content.len(), error))?;
         if topology.edge_count() == 0 {
             let (format, nodes) = (self.format, topology.node_count());
@@ -434,6 +450,7 @@ impl Source<'_> {
             };
             return Err(ParseError::NoEdge { format, nodes, help });
         }
+        warnings.extend(self.unknown.warning());
         Ok(Parsed { topology, format: self.format, warnings })
     }
 }
@@ -460,14 +477,6 @@ fn snippet(content: &str, offset: usize) -> String {
 }
 
 const SNIPPET_LEN: usize = 24;
-
-/// Sets the attribute with this name. Unknown names are ignored.
-fn set_attribute(attributes: &mut Attributes, name: &str, text: &str) -> Result<(), ()> {
-    if let Some(field) = attributes.field(name) {
-        *field = Some(bare_number(text).parse().map_err(drop)?);
-    }
-    Ok(())
-}
 
 /// The line and the column at which a text is refused.
 #[cfg(test)]

@@ -3,8 +3,8 @@
 //! Each result is compared with a fault-free run, in which the honest nodes train alone with the same rounds and the
 //! same seed.
 //!
-//! Every cell is a run of the simulator or, with `--sockets`, of the daemon over real sockets. The simulator runs the
-//! daemon's own protocol value.
+//! Every cell is a run of the simulator or, with `--sockets`, of the daemon over real sockets. [`rumormill_node::study`]
+//! runs and observes both.
 
 mod attack;
 mod placement;
@@ -17,11 +17,12 @@ use std::path::PathBuf;
 
 use anyhow::{Context, Result};
 use clap::Args;
-use rayon::prelude::*;
 use rumormill::aggregation::Rule;
 use rumormill::data::source::DIGITS;
 use rumormill::fault::Fault;
 use rumormill::run::manifest::MethodKind;
+use rumormill_node::config::prepared::cores;
+use rumormill_node::study::pool::parallel;
 use rumormill_simulator::presence::Presence;
 use rumormill_simulator::trainer::Auditors;
 
@@ -106,7 +107,7 @@ pub struct AttackTable {
     /// Simulate members with scripts, on a task of their own. Their attacks are rate, buffers, idle, flip, noise, reverse and backdoor.
     #[arg(long, requires = "attacks", conflicts_with_all = ["sockets", "out", "rules", "rounds", "method", "data", "model", "shards", "family", "group"])]
     scripts: bool,
-    /// Run real nodes over sockets instead of the simulator. Starts the `rumormill` program in this program's folder.
+    /// Run real nodes over sockets instead of the simulator.
     #[arg(long)]
     sockets: bool,
     /// Folder for the CSV file and the heat map; created if missing.
@@ -199,7 +200,7 @@ impl AttackTable {
             .collect::<Result<_, String>>()
             .map_err(|problem| Usage(format!("--attacks: {problem}")))?;
         let field: Box<dyn Field> = match self.sockets {
-            true => Box::new(Sockets::new(self)?),
+            true => Box::new(Sockets),
             false => Box::new(simulated::Simulator),
         };
         let cells = self.cells(&attacks);
@@ -238,20 +239,6 @@ impl AttackTable {
         }
         Ok(rows.iter().all(|row| row.identical))
     }
-}
-
-fn cores() -> usize {
-    std::thread::available_parallelism().map_or(1, usize::from)
-}
-
-/// Applies `work` to all items on several threads. The results are in the items' order.
-fn parallel<T: Sync, R: Send>(
-    threads: usize,
-    items: &[T],
-    work: impl Fn(&T) -> Result<R> + Sync,
-) -> Result<Vec<R>> {
-    let pool = rayon::ThreadPoolBuilder::new().num_threads(threads).build()?;
-    pool.install(|| items.par_iter().with_max_len(1).map(&work).collect())
 }
 
 #[cfg(test)]

@@ -6,15 +6,12 @@ use std::path::Path;
 use anyhow::Result;
 use rumormill::fault::Fault;
 
-use super::table::{Row, area_under_roc};
+use super::table::Row;
 use super::{AttackCell, Field, placement};
+use crate::scenario::Usage;
 use crate::scenario::file::{Scenario, name_of};
 use crate::scenario::plan::Plan;
-use crate::scenario::{Assessment, Usage, Verdict, simulate_seed};
-use crate::support::statistics::mean_if_any;
-
-/// Model seconds between two samples of trust. They cover a few heights, so that no round is missed.
-const LOOK_S: f64 = 4.0;
+use crate::scenario::records::outcome;
 
 /// Runs a cell in one thread, in model time.
 pub(super) struct Simulator;
@@ -23,7 +20,7 @@ pub(super) struct Simulator;
 fn plan(cell: &AttackCell<'_>, nodes: usize, fault: &str) -> Result<Plan> {
     let table = cell.table;
     let mut text = format!(
-        "nodes = {nodes}\nsample_s = {LOOK_S:?}\n[task]\nbatch = {}\ndata = {:?}\nmodel = {:?}\nshards = {:?}\n\
+        "nodes = {nodes}\n[task]\nbatch = {}\ndata = {:?}\nmodel = {:?}\nshards = {:?}\n\
          [graph]\nfamily = {:?}\n[run]\nrounds = {}\ngradient = {:?}\nstep = {:?}\n\
          selection = \"{}\"\nredundancy = {}\nwindow = {}\n",
         table.batch,
@@ -73,7 +70,7 @@ fn with_faults(cell: &AttackCell<'_>, fault: Option<Fault>) -> Result<Plan> {
 impl Field for Simulator {
     fn fault_free(&self, cell: &AttackCell<'_>) -> Result<f64> {
         let plan = plan(cell, cell.table.nodes - cell.faulty, "")?;
-        Ok(simulate_seed(&plan, cell.seed)?.worst_accuracy())
+        Ok(outcome(&plan, cell.seed)?.score)
     }
 
     fn check(&self, cell: &AttackCell<'_>, fault: Option<Fault>) -> Result<()> {
@@ -82,29 +79,7 @@ impl Field for Simulator {
 
     fn run(&self, cell: &AttackCell<'_>, fault: Option<Fault>, fault_free: f64) -> Result<Row> {
         let plan = with_faults(cell, fault)?;
-        let outcome = simulate_seed(&plan, cell.seed)?;
-        let is_faulty = |node: &&Assessment| plan.lies[node.node].is_some();
-        let (faulty, honest): (Vec<&Assessment>, Vec<&Assessment>) =
-            outcome.assessments.iter().partition(is_faulty);
-        let excluded = |nodes: &[&Assessment]| {
-            nodes.iter().filter(|node| node.excluded_from.is_some()).count()
-        };
-        let trust =
-            |nodes: &[&Assessment]| nodes.iter().filter_map(|node| node.trust).collect::<Vec<_>>();
-        let weight =
-            |nodes: &[&Assessment]| mean_if_any(nodes.iter().filter_map(|node| node.weight));
-        let usual = weight(&honest).filter(|usual| *usual > 0.0);
-        Ok(Row {
-            accuracy: outcome.worst_accuracy(),
-            identical: matches!(outcome.verdict, Verdict::Agreed),
-            excluded: excluded(&faulty),
-            honest_excluded: excluded(&honest),
-            last_excluded_round: faulty.iter().filter_map(|node| node.excluded_from).max(),
-            honest_score: honest.iter().filter_map(|node| node.audit_score).reduce(f64::min),
-            faulty_score: faulty.iter().filter_map(|node| node.audit_score).reduce(f64::max),
-            selected: weight(&faulty).zip(usual).map(|(weight, usual)| weight / usual),
-            trust_auc: area_under_roc(&trust(&honest), &trust(&faulty)),
-            ..Row::new(cell, fault, fault_free)
-        })
+        let outcome = outcome(&plan, cell.seed)?;
+        Ok(Row::new(cell, fault, fault_free, &outcome, &Vec::from_iter(plan.honest())))
     }
 }

@@ -1,120 +1,65 @@
-//! Runs cells of the attack table over real sockets: `rumormill local`, one run after another.
+//! Runs cells of the attack table over real sockets, as `rumormill study --real` does.
 
-use std::path::PathBuf;
-use std::process::{Command, Stdio};
-
-use anyhow::{Context, Result, bail};
+use anyhow::Result;
 use rumormill::fault::Fault;
+use rumormill_node::LocalPlan;
+use rumormill_node::study::real;
 use rumormill_simulator::trainer::Auditors;
-use serde_json::Value;
 
 use super::table::Row;
-use super::{AttackCell, AttackTable, Field};
+use super::{AttackCell, Field};
 use crate::scenario::Usage;
 use crate::scenario::file::name_of;
-use crate::support::program::sibling_program;
-use crate::support::statistics::mean_if_any;
 
-/// The daemon's program.
-pub(super) struct Sockets {
-    program: PathBuf,
-}
+/// Runs a cell's nodes as tasks of this process.
+pub(super) struct Sockets;
 
-impl Sockets {
-    /// Real nodes for a table.
-    ///
-    /// # Errors
-    /// If they cannot run it.
-    pub(super) fn new(table: &AttackTable) -> Result<Sockets> {
-        let program = sibling_program()?;
-        if table.auditors != Auditors::Honest {
-            let problem = "--sockets: --auditors is for the simulator; faulty nodes audit honestly";
-            return Err(Usage(problem.into()).into());
-        }
-        Ok(Sockets { program })
-    }
-
-    fn local(&self, cell: &AttackCell<'_>, nodes: usize) -> Command {
-        let table = cell.table;
-        let mut command = Command::new(&self.program);
-        let rows: [(&str, String); 12] = [
-            ("--nodes", nodes.to_string()),
-            ("--family", table.family.clone()),
-            ("--data", table.data.clone()),
-            ("--model", table.model.clone()),
-            ("--shards", table.shards.clone()),
-            ("--rounds", table.rounds.to_string()),
-            ("--gradient", name_of(table.gradient)),
-            ("--method", table.method.to_string()),
-            ("--batch", table.batch.to_string()),
-            ("--window", table.window.to_string()),
-            ("--step", table.step.clone()),
-            ("--seed", cell.seed.to_string()),
-        ];
-        command.arg("local").args(["--json", "--log", "error", "--selection", cell.rule.name()]);
-        for (flag, value) in rows {
-            command.arg(flag).arg(value);
-        }
-        command.args(table.redundancy.map(|members| format!("--redundancy={members}")));
-        command.args(table.group.map(|group| format!("--group={group}")));
-        if let Some(rounds) = table.rounds_per_height {
-            command.arg("--rounds-per-height").arg(rounds.to_string());
-        }
-        command.stdin(Stdio::null());
-        command
-    }
-}
-
-/// The object that `local --json` printed. Exit codes 3 and 6 are results, too: honest nodes disagree, or training has failed.
-fn result(mut command: Command) -> Result<Value> {
-    let output = command.output().context("cannot start rumormill local")?;
-    if !matches!(output.status.code(), Some(0 | 3 | 6)) {
-        let stderr = String::from_utf8_lossy(&output.stderr);
-        match output.status.code() {
-            Some(2) => return Err(Usage(stderr.trim().into()).into()),
-            _ => bail!("rumormill local failed: {}", stderr.trim()),
-        }
-    }
-    serde_json::from_slice(&output.stdout).context("rumormill local printed no JSON")
-}
-
-/// The accuracy of the worst honest node.
-fn worst_accuracy(result: &Value) -> Result<f64> {
-    result["accuracy"]["min"].as_f64().context("rumormill local gave no accuracy")
+/// The plan of `rumormill local` for a cell, with `more` flags.
+fn plan(cell: &AttackCell<'_>, nodes: usize, more: Vec<String>) -> Result<LocalPlan, Usage> {
+    let table = cell.table;
+    let mut flags = vec![
+        format!("--nodes={nodes}"),
+        format!("--family={}", table.family),
+        format!("--data={}", table.data),
+        format!("--model={}", table.model),
+        format!("--shards={}", table.shards),
+        format!("--rounds={}", table.rounds),
+        format!("--gradient={}", name_of(table.gradient)),
+        format!("--method={}", table.method),
+        format!("--batch={}", table.batch),
+        format!("--window={}", table.window),
+        format!("--step={}", table.step),
+        format!("--seed={}", cell.seed),
+        format!("--selection={}", cell.rule),
+    ];
+    flags.extend(table.redundancy.map(|members| format!("--redundancy={members}")));
+    flags.extend(table.group.map(|group| format!("--group={group}")));
+    flags.extend(table.rounds_per_height.map(|rounds| format!("--rounds-per-height={rounds}")));
+    flags.extend(more);
+    let mut plan = LocalPlan::from_flags(&flags, |node| real::id(cell.seed, node), &[])
+        .map_err(|error| Usage(format!("attack-table: {error:#}")))?;
+    plan.prepared.manifest.lab = true;
+    Ok(plan)
 }
 
 impl Field for Sockets {
     fn fault_free(&self, cell: &AttackCell<'_>) -> Result<f64> {
-        worst_accuracy(&result(self.local(cell, cell.table.nodes - cell.faulty))?)
+        let plan = plan(cell, cell.table.nodes - cell.faulty, Vec::new())?;
+        Ok(real::run(&plan, &|| false)?.score)
     }
 
-    fn check(&self, _: &AttackCell<'_>, _: Option<Fault>) -> Result<()> {
-        // `rumormill local` checks all input before it starts a node.
+    fn check(&self, cell: &AttackCell<'_>, _: Option<Fault>) -> Result<()> {
+        if cell.table.auditors != Auditors::Honest {
+            let problem = "--sockets: --auditors is for the simulator; faulty nodes audit honestly";
+            return Err(Usage(problem.into()).into());
+        }
         Ok(())
     }
 
     fn run(&self, cell: &AttackCell<'_>, fault: Option<Fault>, fault_free: f64) -> Result<Row> {
-        let mut command = self.local(cell, cell.table.nodes);
-        command.args(["--audits", &cell.table.audits.to_string()]);
-        if let Some(fault) = fault {
-            command.args(["--faulty", &format!("{}:{fault}", cell.faulty)]);
-        }
-        let result = result(command)?;
-        let faulty = result["faulty"].as_array().map_or(&[][..], Vec::as_slice);
-        let all = |key: &'static str| faulty.iter().filter_map(move |node| node[key].as_f64());
-        let honest = (cell.table.nodes - cell.faulty) as f64;
-        let honest_excluded = result["honest_excluded_fraction"].as_f64().unwrap_or(0.0) * honest;
-        let rounds = faulty.iter().filter_map(|node| node["excluded_from_round"].as_u64());
-        Ok(Row {
-            accuracy: worst_accuracy(&result)?,
-            identical: result["agreement"]["identical"].as_bool() == Some(true),
-            excluded: rounds.clone().count(),
-            honest_excluded: honest_excluded.round() as usize,
-            last_excluded_round: rounds.max(),
-            faulty_score: all("audit_score").reduce(f64::max),
-            selected: mean_if_any(all("selected_fraction")),
-            // `local` does not print the trust and the audit scores of honest nodes.
-            ..Row::new(cell, fault, fault_free)
-        })
+        let mut more = vec![format!("--audits={}", cell.table.audits)];
+        more.extend(fault.map(|fault| format!("--faulty={}:{fault}", cell.faulty)));
+        let plan = plan(cell, cell.table.nodes, more)?;
+        Ok(Row::new(cell, fault, fault_free, &real::run(&plan, &|| false)?, &plan.honest()))
     }
 }

@@ -2,24 +2,23 @@
 
 use std::fmt::Write as _;
 
-use anyhow::{Result, anyhow};
-use plotters::prelude::*;
+use anyhow::Result;
 use rumormill::aggregation::Rule;
 use rumormill::fault::Fault;
+use rumormill_node::daemon::report::treatment::Treatment;
+use rumormill_node::verdict::figures::{self, Cell};
+use rumormill_node::verdict::outcome::{End, Outcome};
 use serde::Serialize;
-use smart_default::SmartDefault;
 
 use super::AttackCell;
-use crate::support::figure::svg;
 use crate::support::statistics::{grouped, mean, mean_if_any};
 
 /// The result of one run.
-#[derive(Clone, Debug, SmartDefault, Serialize)]
+#[derive(Clone, Debug, Serialize)]
 pub(super) struct Row {
     pub(super) attack: String,
     /// The given factor, or the worst one that the search found.
     pub(super) factor: Option<f64>,
-    #[default(Rule::Mean)]
     pub(super) rule: Rule,
     /// Share of faulty nodes, in percent.
     pub(super) fraction: f64,
@@ -45,8 +44,26 @@ pub(super) struct Row {
 }
 
 impl Row {
-    /// A row that names the cell and has no results yet.
-    pub(super) fn new(cell: &AttackCell<'_>, fault: Option<Fault>, fault_free: f64) -> Row {
+    /// The row of a run in which these nodes were `honest`.
+    pub(super) fn new(
+        cell: &AttackCell<'_>,
+        fault: Option<Fault>,
+        fault_free: f64,
+        outcome: &Outcome,
+        honest: &[usize],
+    ) -> Row {
+        let [honest, faulty] = [true, false].map(|is_honest| {
+            let nodes =
+                (0..outcome.members.len()).filter(|node| honest.contains(node) == is_honest);
+            Vec::from_iter(nodes.map(|node| outcome.members[node]))
+        });
+        let excluded = |nodes: &[Treatment]| {
+            Vec::from_iter(nodes.iter().filter_map(|node| node.excluded_from_round))
+        };
+        let trust =
+            |nodes: &[Treatment]| Vec::from_iter(nodes.iter().filter_map(|node| node.trust));
+        let weight = |nodes: &[Treatment]| mean_if_any(nodes.iter().filter_map(|node| node.weight));
+        let usual = weight(&honest).filter(|usual| *usual > 0.0);
         Row {
             attack: cell.attack.map_or("none".into(), |attack| attack.name.clone()),
             factor: fault.and_then(|fault| fault.factor),
@@ -55,7 +72,15 @@ impl Row {
             seed: cell.seed,
             fault_free_accuracy: fault_free,
             faulty: cell.faulty,
-            ..Row::default()
+            accuracy: outcome.score,
+            identical: outcome.end == End::Finished,
+            excluded: excluded(&faulty).len(),
+            honest_excluded: excluded(&honest).len(),
+            last_excluded_round: excluded(&faulty).into_iter().max(),
+            honest_score: honest.iter().filter_map(|node| node.audit_score).reduce(f64::min),
+            faulty_score: faulty.iter().filter_map(|node| node.audit_score).reduce(f64::max),
+            selected: weight(&faulty).zip(usual).map(|(weight, usual)| weight / usual),
+            trust_auc: area_under_roc(&trust(&honest), &trust(&faulty)),
         }
     }
 }
@@ -64,7 +89,7 @@ const CSV_HEADINGS: &str = "attack,factor,rule,fraction,seed,accuracy,fault_free
      honest_excluded,last_excluded_round,honest_score,faulty_score,selected,trust_auc\n";
 
 /// The probability that a value of `above` exceeds a value of `below`. Ties count half.
-pub(super) fn area_under_roc(above: &[f64], below: &[f64]) -> Option<f64> {
+fn area_under_roc(above: &[f64], below: &[f64]) -> Option<f64> {
     let pairs = above.iter().flat_map(|a| below.iter().map(move |b| a.total_cmp(b)));
     mean_if_any(pairs.map(|order| match order {
         std::cmp::Ordering::Greater => 1.0,
@@ -167,42 +192,18 @@ pub(super) fn table(rows: &[Row]) -> String {
 /// A heat map of the accuracy lost, in percentage points: attacks by rules and fractions.
 pub(super) fn heat_map(rows: &[Row]) -> Result<String> {
     let lines = lines(rows);
-    let attacks = grouped(&lines, |line| line.attack);
-    let mut columns: Vec<(Rule, f64)> =
-        lines.iter().map(|line| (line.rule, line.fraction)).collect();
-    columns.sort_by(|a, b| a.0.name().cmp(b.0.name()).then(a.1.total_cmp(&b.1)));
+    let mut columns = Vec::from_iter(lines.iter().map(|line| (line.rule.name(), line.fraction)));
+    columns.sort_by(|a, b| a.0.cmp(b.0).then(a.1.total_cmp(&b.1)));
     columns.dedup();
-    let (wide, high, left, top) = (64, 26, 150, 64);
-    let size = (left + wide * columns.len() as i32 + 20, top + high * attacks.len() as i32 + 40);
-    let drawn = svg((size.0 as u32, size.1 as u32), |root| {
-        let text = |position: (i32, i32), what: &str, size: i32| {
-            root.draw(&Text::new(what.to_owned(), position, ("sans-serif", size)))
-        };
-        text((8, 8), "Points of accuracy lost to the attack (worst honest node)", 15)?;
-        for (index, (rule, fraction)) in columns.iter().enumerate() {
-            let x = left + wide * index as i32 + 4;
-            text((x, 32), rule.name(), 11)?;
-            text((x, 46), &format!("{fraction} %"), 12)?;
-        }
-        for (row, (attack, lines)) in attacks.iter().enumerate() {
-            let y = top + high * row as i32;
-            text((8, y + 7), attack, 13)?;
-            for (index, column) in columns.iter().enumerate() {
-                let is_cell = |line: &&&Line<'_>| (line.rule, line.fraction) == *column;
-                let Some(line) = lines.iter().find(is_cell) else { continue };
-                let lost = line.loss();
-                let shade = (lost / 20.0).clamp(0.0, 1.0);
-                let fade = |to: f64| (255.0 - shade * (255.0 - to)) as u8;
-                let color = RGBColor(fade(200.0), fade(60.0), fade(40.0));
-                let x = left + wide * index as i32;
-                let cell = [(x, y), (x + wide - 2, y + high - 2)];
-                root.draw(&Rectangle::new(cell, color.filled()))?;
-                text((x + 14, y + 7), &format!("{lost:.1}"), 13)?;
-            }
-        }
-        Ok(())
-    });
-    drawn.map_err(|error| anyhow!("heat map: {error}"))
+    let cells = Vec::from_iter(lines.iter().map(|line| Cell {
+        row: line.attack.into(),
+        column: columns.partition_point(|column| *column < (line.rule.name(), line.fraction)),
+        text: format!("{:.1}", line.loss()),
+        heat: line.loss() / 20.0,
+    }));
+    let names =
+        Vec::from_iter(columns.iter().map(|(rule, fraction)| format!("{rule} {fraction} %")));
+    figures::heat_map("Points of accuracy lost to the attack (worst honest node)", &names, &cells)
 }
 
 #[cfg(test)]

@@ -38,7 +38,16 @@ const TRAINING: &[Topic] = &[
             "--nodes 4 -- python train.py",
             "--nodes 7 --family complete --faulty 2:sign-flip",
         ],
-        usual: "data nodes model method rounds topology faulty export",
+        usual: "data nodes model method rounds topology faulty baseline export",
+    },
+    Topic {
+        name: "study",
+        summary: "Find out whether a network withstands faulty nodes",
+        examples: &[
+            "--topology ring.json --faulty 2:sign-flip --seeds 3 --out result",
+            "--nodes 7 --family complete --check",
+        ],
+        usual: "topology faulty data rounds seeds out check real",
     },
     Topic {
         name: "share",
@@ -152,6 +161,7 @@ pub(super) const USUAL_FLAGS: &[(&str, &str)] = &[
     ("peer", "HOST:PORT of another node"),
     ("relay", "A relay, for nodes behind routers"),
     ("rounds", "Steps per node"),
+    ("seeds", "Number of seeds [default: 3]"),
     ("script", "Your training command, such as python train.py"),
     ("shards", "own: each member has a file, and keeps it"),
     ("task", "regression, classify, causal or chat"),
@@ -180,7 +190,7 @@ pub(super) const FLAG_GROUPS: [(&str, &str); 11] = [
         "family topology rates peer only-peers listen public-relays relay announce no-mdns quic processes edge-rate exchanges-per-round gradient-rate",
     ),
     ("Byzantine members", "faulty baseline lab selection window audits tolerate"),
-    ("Output", "export json page no-page ui tensorboard"),
+    ("Output", "export trace json page no-page ui tensorboard"),
     ("Limits", "timeout up-limit traffic-per-month writes-per-day"),
     ("Storage and recovery", "data-dir stay retain-heights sync catch-up alone repair rejoin"),
     ("Black boxes", "minimize sigma evaluations workers call-timeout"),
@@ -191,7 +201,7 @@ pub(super) const FLAG_GROUPS: [(&str, &str); 11] = [
     ),
     (
         "Baselines that average vectors",
-        "algorithm precision unit-ms exchange-factor margin penalty smoothness momentum trace",
+        "algorithm precision unit-ms exchange-factor margin penalty smoothness momentum",
     ),
 ];
 
@@ -201,8 +211,9 @@ pub(super) const EXIT_CODES: &str = "Exit codes:
   2  wrong usage
   3  honest nodes disagree, or the end was not certified
   4  no peer could be reached
-  5  a local run was stopped before its end
-  6  training has failed: the model is worse than its base model, or far from what trials reached";
+  5  a local run or a study was stopped before its end
+  6  training has failed: the model is worse than its base model, or far from what trials reached.
+     With `study --check`: the defense does not hold";
 
 pub(super) fn topics() -> impl Iterator<Item = &'static Topic> {
     COMMANDS.iter().flat_map(|(_, topics)| *topics)

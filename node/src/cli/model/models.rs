@@ -53,7 +53,13 @@ pub(crate) fn description(entry: &KeptModel) -> String {
     });
     let about = [&model_name(&entry.about.model), &entry.about.data, &entry.about.quality];
     let failed = entry.about.has_failed.then(|| "FAILED".to_owned());
-    let parts =
-        about.into_iter().cloned().chain(failed).chain(date.ok()).filter(|part| !part.is_empty());
+    let faults = entry.faults().map(|faults| format!("with faults {faults}"));
+    let parts = about
+        .into_iter()
+        .cloned()
+        .chain(faults)
+        .chain(failed)
+        .chain(date.ok())
+        .filter(|part| !part.is_empty());
     parts.collect::<Vec<_>>().join(", ")
 }

@@ -7,6 +7,7 @@ use rumormill::base::sample::KeyedRng;
 
 const SCRIPT: &str = include_str!("../../../python/examples/train.py");
 const GAME: &str = include_str!("../../../python/examples/pig.py");
+const ATTACK: &str = include_str!("../../../python/examples/min_max.py");
 const GAME_START: &str = include_str!("../../../python/examples/pig.csv");
 
 /// The number of types of machines in the tables.
@@ -33,6 +34,7 @@ pub(crate) fn run() -> Result<u8> {
         ("train.py", SCRIPT.into(), "a PyTorch script that needs no download"),
         ("pig.py", GAME.into(), "a dice game with two parameters to tune"),
         ("pig.csv", GAME_START.into(), "their first values"),
+        ("min_max.py", ATTACK.into(), "an attack for `rumormill study`"),
         ("mine.csv", table(1, 600), "a table of made-up machines"),
         ("theirs.csv", table(2, 600), "a friend's table"),
         ("new.csv", table(3, 10), "rows to predict"),

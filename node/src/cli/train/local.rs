@@ -5,34 +5,36 @@ use rumormill::run::manifest::MethodKind;
 use rumormill_topology::Topology;
 
 use crate::cli::supervised;
+use crate::config::roles::Attack;
 use crate::console::{refuse_if, usage};
 use crate::jobs::local::args::{LocalArgs, topology};
-use crate::jobs::local::{Local, own_rows};
+use crate::jobs::local::{Local, links, own_rows};
 use crate::member::directory::check_new_folder;
 use crate::member::earlier_model::with_earlier_model;
+use crate::storage::file::folder_of;
 
 /// Runs the command. The exit code is 0 when all honest nodes agree, 6 if their training has failed, 5 if the run was stopped, and 3
 /// otherwise.
 pub(crate) fn run(args: &LocalArgs) -> Result<u8> {
     let args = &LocalArgs { run: with_earlier_model(&args.run), ..args.clone() };
-    for (name, rate) in [("--edge-rate", args.edge_rate), ("--gradient-rate", args.gradient_rate)] {
-        if rate.is_some_and(|rate| !(rate > 0.0 && rate.is_finite())) {
-            return Err(usage(format!("{name} must be a positive number")));
-        }
+    args.check_rates()?;
+    if let Some(path) = &args.trace {
+        let folder = folder_of(path);
+        refuse_if(!folder.is_dir(), format!("--trace: there is no folder {}", folder.display()))?;
+        refuse_if(path.is_dir(), format!("--trace: {} is a folder; name a file", path.display()))?;
     }
-    if !(args.timeout.is_none_or(|timeout| timeout > 0.0 && timeout < 1e9)
-        && args.exchanges_per_round > 0.0)
-    {
-        return Err(usage("--timeout and --exchanges-per-round must be positive"));
-    }
+    refuse_if(
+        args.faulty.iter().any(|role| matches!(role.attack, Attack::Python(_))),
+        "--faulty: an attack in Python is for `rumormill study`, which has real sockets with --real",
+    )?;
     check_new_folder(args.export.as_deref())?;
     let topology = topology(args)?;
     own_rows::check(args, topology.node_count())?;
+    links::warn_of_unused(args, &topology);
     if !args.algorithm.is_record_set() {
         if !args.faulty.is_empty() {
             return Err(usage(
-                "--faulty is for --algorithm rumormill and justonebyte; see `rumormill-lab sim` for faults of \
-                               the vector algorithms",
+                "--faulty is for --algorithm rumormill and justonebyte; `--method spsa` has MoNNA, and takes faults",
             ));
         }
         if let Some(method) = args
@@ -49,9 +51,6 @@ pub(crate) fn run(args: &LocalArgs) -> Result<u8> {
             return Err(usage("--from is not for the vector algorithms; see --algorithm"));
         }
         return supervise(args, topology);
-    }
-    if args.vector.trace.is_some() {
-        return Err(usage("--trace is for the vector algorithms; see --algorithm"));
     }
     args.run.check_for_script()?;
     refuse_if(

@@ -1,5 +1,6 @@
 //! Faults of this node, in runs whose manifest allows them.
 
+pub(crate) mod links;
 pub(crate) mod socket_attack;
 
 use std::sync::Arc;
@@ -34,6 +35,8 @@ const SLOW_READ: Duration = Duration::from_secs(1);
 /// How the node misbehaves now, and the parts that carry it out.
 pub(crate) struct Faults {
     keys: Keys,
+    /// What the log calls this node.
+    name: String,
     lab: Option<Lab>,
     pub(super) fault: Option<Fault>,
     /// The fault that the log has named last.
@@ -45,10 +48,19 @@ pub(crate) struct Faults {
 }
 
 impl Faults {
-    pub(super) fn new(lab: Option<Lab>, keys: Keys) -> Faults {
+    pub(super) fn new(lab: Option<Lab>, keys: Keys, name: String) -> Faults {
         let fault = lab.as_ref().and_then(|lab| lab.fault);
         let read_at = Instant::now();
-        Faults { keys, lab, fault, logged: None, saboteur: None, socket_attack: None, read_at }
+        Faults {
+            keys,
+            name,
+            lab,
+            fault,
+            logged: None,
+            saboteur: None,
+            socket_attack: None,
+            read_at,
+        }
     }
 
     pub(crate) fn set_fault(
@@ -136,7 +148,7 @@ impl Faults {
         self.saboteur = saboteur;
         self.besiege(protocol, peers);
         if self.logged.replace(fault) != Some(fault) {
-            warn!("{} misbehaves on request: {fault}", crate::storage::identity::short_name(&me));
+            warn!("{} misbehaves on request: {fault}", self.name);
         }
         Ok(())
     }
@@ -179,8 +191,9 @@ impl Faults {
             let shard = shards.as_ref()?.get(origin.index() % founders)?;
             Some(Arc::new(shard.clone()))
         };
-        let simulated = honest.iter().take(SIMULATED_MAX);
-        let simulated = simulated.map(|&(origin, id)| SimulatedMember { id, rows: rows(origin) });
+        let count = if lab.own_attack.is_some() { honest.len() } else { SIMULATED_MAX };
+        let member = |&(origin, id)| SimulatedMember { id, rows: rows(origin), objective: None };
+        let simulated = honest.iter().take(count).map(member);
         let flipped = match attacker.lie.kind {
             FaultKind::LabelFlip => Some(lab.flipped().map_err(|error| format!("{error:#}"))?),
             _ => None,
@@ -193,6 +206,7 @@ impl Faults {
             rounds: protocol.manifest().rounds_total(),
             flipped,
             crowds: Arc::clone(&lab.crowds),
+            own: lab.own_attack.clone(),
         })
     }
 }

@@ -87,6 +87,8 @@ fn looks(name: &str) -> String {
 pub(crate) struct Names {
     /// Each with its looks.
     known: BTreeMap<NodeId, (SignedName, String)>,
+    /// The names in the graph of `local`. All its nodes have them, so they do not travel.
+    of_graph: BTreeMap<NodeId, String>,
     /// The versions that each neighbor has got from this node.
     told: BTreeMap<NodeId, BTreeMap<NodeId, u8>>,
     /// The request that is on its way to each neighbor, with its names.
@@ -122,6 +124,11 @@ impl Names {
         names
     }
 
+    /// These names, and those of the nodes of a graph.
+    pub(crate) fn with_graph(self, names: Vec<(NodeId, String)>) -> Names {
+        Names { of_graph: names.into_iter().collect(), ..self }
+    }
+
     fn add(&mut self, name: SignedName) {
         let is_new =
             self.known.get(&name.node).is_none_or(|(known, _)| known.version < name.version);
@@ -138,7 +145,9 @@ impl Names {
 
     /// A node's name, if it has one. If another one looks alike, it has the end of its peer id, too.
     pub(crate) fn of(&self, node: &NodeId) -> Option<String> {
-        let (SignedName { name, .. }, looks) = self.known.get(node)?;
+        let Some((SignedName { name, .. }, looks)) = self.known.get(node) else {
+            return self.of_graph.get(node).cloned();
+        };
         let is_contested =
             self.known.iter().any(|(other, (_, theirs))| other != node && theirs == looks);
         Some(if is_contested { format!("{name} ({})", short_name(node)) } else { name.clone() })

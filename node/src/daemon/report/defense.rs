@@ -2,11 +2,11 @@
 
 use std::fmt;
 
-use rumormill::aggregation::Rule;
 use rumormill::protocol::Protocol;
 use rumormill::run::manifest::Manifest;
-use rumormill::subspace::audit::DOUBTERS_MIN;
 use serde::{Deserialize, Serialize};
+
+use crate::config::ingredients::defenses;
 
 /// The Byzantine members that a run withstands now.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
@@ -25,17 +25,7 @@ pub struct Defense {
 impl Defense {
     /// That of a run with these numbers of voters and of working members.
     pub(crate) fn new(manifest: &Manifest, voters: usize, working: usize) -> Defense {
-        let selects = manifest.subspace.selection != Rule::Mean
-            && manifest.cannot_compare(DOUBTERS_MIN + 1).is_none();
-        let rule = selects.then(|| match manifest.subspace.selection {
-            Rule::Nna | Rule::Nnm => "MoNNA".to_owned(),
-            rule => format!("the rule {rule}"),
-        });
-        let by: Vec<String> = rule
-            .or(manifest.sparse.as_ref().filter(|sparse| sparse.monna).map(|_| "MoNNA".into()))
-            .into_iter()
-            .chain((manifest.subspace.audit_permille > 0).then(|| "audits".into()))
-            .collect();
+        let by = defenses(manifest);
         let updates = if by.is_empty() { 0 } else { manifest.faulty_of(working) };
         Defense {
             votes: manifest.faulty_of(voters),
@@ -77,6 +67,8 @@ impl fmt::Display for Defense {
 
 #[cfg(test)]
 mod tests {
+    use rumormill::aggregation::Rule;
+
     use super::*;
     use rumormill::run::manifest::Subspace;
 

@@ -63,6 +63,9 @@ impl Reports {
             }
             Event::Certified { height, view, records, digest } => {
                 debug!(height = height.0, view, records, %digest, "certified");
+                if protocol.manifest().lab {
+                    self.observer.observe(protocol);
+                }
             }
             Event::Removed(member) => info!("the run's creator has removed {}", names.of(member).unwrap_or_else(|| name_of(member))),
             Event::Left => debug!("this node has given up its vote"),
@@ -82,7 +85,7 @@ impl Reports {
                 self.tell_once(&format!(
                     "{} is excluded: it has signed two contradicting messages. If two machines use copies of its folder, give one of \
                      them an empty one",
-                    name_of(origin)
+                    names.of(origin).unwrap_or_else(|| name_of(origin))
                 ));
             }
             Event::Convicted { origin, score, .. } => {
@@ -92,7 +95,7 @@ impl Reports {
                 ));
             }
             Event::Suspected { .. } if protocol.manifest().sparse.is_some() && protocol.manifest().has_references() => {}
-            Event::Suspected { origins, .. } if origins.is_empty() => info!("no member is left out any more"),
+            Event::Suspected { origins, .. } if origins.is_empty() => info!("each suspected member is now either cleared or excluded"),
             Event::Suspected { origins, .. } => {
                 let by = if protocol.manifest().sparse.is_some() { "by MoNNA" } else { "after audits" };
                 info!("left out {by}: {}", listed(origins.iter().map(|member| names.label(member))));

@@ -20,6 +20,7 @@ use crate::daemon::report::findings::Told;
 use crate::daemon::report::history::History;
 use crate::daemon::report::members::deciding;
 use crate::daemon::report::speed::Speed;
+use crate::daemon::report::treatment::Observer;
 use crate::daemon::report::view::StepCount;
 use crate::daemon::report::waiting::ShownWait;
 use crate::daemon::sync::DiskResult;
@@ -34,6 +35,10 @@ pub(crate) struct Reports {
     /// Loss and accuracy so far, if the node measures them.
     pub(crate) history: Option<History>,
     pub(crate) speed: Speed,
+    /// Follows the defense, if the run allows injected faults.
+    pub(crate) observer: Observer,
+    /// A sentence about the faults that the graph of `local` tolerates.
+    pub(crate) graph_tolerance: Option<String>,
     /// Members that contradicted themselves, as the user was told.
     pub(super) convicted: BTreeSet<NodeId>,
     /// What the user was told about members that are left out.
@@ -87,6 +92,8 @@ impl Reports {
             weights: Vec::new(),
             trust: Vec::new(),
             weighed: 0,
+            observer: Observer::default(),
+            graph_tolerance: None,
             told_catching_up: None,
             has_visitor: false,
             has_started: false,

@@ -7,7 +7,9 @@ use rumormill::subspace::projected_gradient::Gradient;
 use serde::{Deserialize, Serialize};
 
 use crate::daemon::report::findings::FindingLine;
+use crate::daemon::report::history::Point;
 use crate::daemon::report::members::Contribution;
+use crate::daemon::report::treatment::Treatment;
 use crate::storage::identity::name_of;
 
 /// The result of one node.
@@ -84,6 +86,15 @@ pub struct NodeSummary {
     pub certified: Option<bool>,
     /// Whether the user or `--timeout` stopped it before the end.
     pub stopped: bool,
+    /// Whether a node of `local` gave up because its run stood still.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub stalled: bool,
+    /// How the defense has treated each member, if the run allows injected faults.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub treatments: Vec<Treatment>,
+    /// The measurements of its model, if it has made any.
+    #[serde(skip)]
+    pub curve: Vec<Point>,
     /// Time without anything to measure, as a share of the run.
     pub idle_fraction: f64,
     /// Records of others accepted for the first time.

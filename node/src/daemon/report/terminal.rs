@@ -187,6 +187,7 @@ mod tests {
             is_here: false,
             state: MemberState::Excluded,
             why: Some("from round 40 on, by audits".into()),
+            fault: None,
         };
         let view = RunView {
             model: "mlp:32".into(),

@@ -119,6 +119,9 @@ pub struct MemberView {
     pub state: MemberState,
     /// More about its state.
     pub why: Option<String>,
+    /// The fault that was injected into it. Only its own process knows that.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub fault: Option<String>,
 }
 
 /// What a member does.
@@ -170,7 +173,8 @@ impl Inspector<'_> {
 
         let active = self.protocol.state().active(self.protocol.manifest());
         let members = members.iter().zip(&places).map(|(line, origin)| {
-            let finding = super::findings::short(self.protocol.state().attendance_of(*origin));
+            let attendance = self.protocol.state().attendance_of(*origin);
+            let finding = super::findings::short(attendance);
             let (state, why) = match (line.excluded_from_round, line.cause) {
                 (Some(round), Some(cause)) => {
                     (MemberState::Excluded, Some(format!("from round {round} on, by {cause}")))
@@ -180,10 +184,14 @@ impl Inspector<'_> {
                 }
                 _ if line.suspected => (MemberState::Suspected, Some("after audits".into())),
                 _ if !active.contains(origin) => (MemberState::Away, None),
+                _ if finding.is_some() && attendance.is_left_out() => {
+                    (MemberState::Suspected, finding)
+                }
                 _ => (MemberState::Working, finding),
             };
             let MemberLine { weight, trust, is_here, .. } = *line;
-            MemberView { own: line.own.clone(), weight, trust, is_here, state, why }
+            let fault = if is_here { status.fault.as_ref().map(ToString::to_string) } else { None };
+            MemberView { own: line.own.clone(), weight, trust, is_here, state, why, fault }
         });
 
         let neighbors = self.peers.links.keys().filter_map(|node| roster.origin(node));
@@ -218,7 +226,10 @@ impl Inspector<'_> {
                 .filter(|wait| waits.is_some() && wait.seconds_left.is_some())
                 .map(ToString::to_string),
             waits,
-            defense: format!("The run {}.", status.defense),
+            defense: match &self.reports.graph_tolerance {
+                Some(graph) => format!("The run {}. {graph}", status.defense),
+                None => format!("The run {}.", status.defense),
+            },
             is_finished: self.protocol.is_finished(),
         }
     }
@@ -232,6 +243,9 @@ impl RunView {
         for view in views {
             all.bytes_sent += view.bytes_sent;
             all.links.extend(view.links);
+            for (member, seen) in all.members.iter_mut().zip(view.members) {
+                member.fault = member.fault.take().or(seen.fault);
+            }
             if all.points.is_empty() {
                 all.points = view.points;
             }

@@ -1,27 +1,62 @@
 //! What `local` says about a run before it starts.
 
-use rumormill::aggregation::Rule;
-use rumormill::run::manifest::MethodKind;
-use rumormill_topology::Topology;
-use rumormill_topology::rate::RateScheme;
+use anyhow::Result;
+use rumormill::subspace::projected_gradient::Gradient;
 
-use crate::config::prepared::Prepared;
-use crate::console::{model_name, span};
-use crate::jobs::local::args::LocalArgs;
+use super::links;
+use super::plan::LocalPlan;
+use crate::console::{model_name, refuse_if, span};
+
+/// Warns of faults that cut the graph or exceed the defense, and names the limit of a standstill.
+///
+/// # Errors
+/// More nodes break the protocol than consensus tolerates on any graph.
+pub(super) fn check_faults(plan: &LocalPlan) -> Result<()> {
+    if !plan.liars.is_empty() {
+        let tolerance = plan.tolerance();
+        let breaking = tolerance.breaking;
+        refuse_if(
+            breaking > tolerance.by_consensus && !tolerance.is_cut(),
+            format!(
+                "--faulty: {breaking} of {} nodes break the protocol, but consensus tolerates {} (R ≥ 3f + 1); \
+                 use at least {} nodes, or `rumormill study` to see what follows",
+                tolerance.nodes,
+                tolerance.by_consensus,
+                3 * breaking + 1
+            ),
+        )?;
+        tolerance.warn();
+    }
+    if plan.can_stall()
+        && let Some(limit) = plan.standstill()
+    {
+        say!(
+            "this run can stall, so a node gives up after {} without progress",
+            span(limit.as_secs_f64())
+        );
+    }
+    Ok(())
+}
+
+/// Prints the run's gradients, rates and defense, and what its links do.
+pub(super) fn announce_ingredients(plan: &LocalPlan) {
+    say!("{}", plan.ingredients());
+    if let Some(links) = links::statement(&plan.topology) {
+        say!("{links}");
+    }
+}
 
 /// Prints the size of the run, its method, and what it will cost.
-pub(super) fn announce(
-    args: &LocalArgs,
-    topology: &Topology,
-    prepared: &Prepared,
-    only_probes: bool,
-) {
+pub(super) fn announce(plan: &LocalPlan) {
+    let LocalPlan { args, topology, prepared, gradients, .. } = plan;
+    let only_probes = gradients.iter().all(|gradient| *gradient == Gradient::Probe);
     let manifest = &prepared.manifest;
     if manifest.is_black_box() {
         let (nodes, parameters) = (topology.node_count(), prepared.task.base.layout().dim());
         let workers = args.run.inputs.workers(nodes);
         say!("{parameters} parameters; nodes: {nodes}, each with {workers} calls at a time");
         say!("{}", crate::config::method::statement(manifest));
+        announce_ingredients(plan);
         return manifest
             .cannot_compare(nodes)
             .iter()
@@ -54,22 +89,8 @@ pub(super) fn announce(
     let notes = prepared.notes();
     notes.iter().for_each(|note| say!("{note}"));
     let nodes = topology.node_count();
-    if manifest.method == MethodKind::Spsa {
-        say!(
-            "SPSA: forward passes only, one byte each; Poisson clocks for gradients and edges, with {}; aggregation by {}",
-            match args.rates {
-                RateScheme::File => "the file's rates for the edges",
-                RateScheme::Uniform | RateScheme::Optimal => "DADAO's rates",
-            },
-            if manifest.subspace.selection == Rule::Nna {
-                "MoNNA".into()
-            } else {
-                manifest.subspace.selection.to_string()
-            }
-        );
-    } else {
-        say!("{}", crate::config::method::statement(manifest));
-    }
+    say!("{}", crate::config::method::statement(manifest));
+    announce_ingredients(plan);
     manifest.cannot_compare(nodes).iter().for_each(|problem| say!("warning: {problem}"));
     if manifest.validation_rows > 0 {
         say!(
@@ -89,7 +110,7 @@ pub(super) fn announce(
     let time = match manifest.time_limit_s() {
         Some(limit_s) => format!("takes at most {} and ", span(limit_s)),
         // Exchanges take most of a shorter run, and their time is not known yet.
-        None if seconds < 30.0 => String::new(),
+        None if seconds < 30.0 || links::is_impaired(topology) => String::new(),
         None => format!("takes about {} and ", span(seconds)),
     };
     let (sent, per_hour) = match seconds > 3600.0 {

@@ -7,7 +7,6 @@ use rumormill::base::id::NodeId;
 use rumormill::base::time::Time;
 use rumormill::baselines::peer::Precision;
 use rumormill::data::shard::Shards;
-use rumormill::fault::Fault;
 use rumormill::protocol::{CatchUp, Config, EdgeRate, GradientClock};
 use rumormill::run::manifest::MethodKind;
 use rumormill::subspace::projected_gradient::Gradient;
@@ -15,10 +14,10 @@ use rumormill_topology::Topology;
 use rumormill_topology::family::{Family, Parameters, generate};
 use rumormill_topology::rate::{RateScheme, exchanges_per_gradient, probabilities};
 
-use crate::config::fault::Role;
 use crate::config::gradient::GradientChoice;
 use crate::config::inputs::Inputs;
 use crate::config::prepared::{Prepared, cores};
+use crate::config::roles::Role;
 use crate::config::run_args::RunArgs;
 use crate::console::{refuse_if, usage};
 use crate::member::options::ShowArgs;
@@ -76,10 +75,10 @@ pub(crate) struct LocalArgs {
     #[arg(long)]
     pub quic: bool,
     /// Make nodes misbehave: COUNT:KIND[:FACTOR] for the highest indices that the graph can spare, or
-    /// @INDEX:KIND[:FACTOR] for one node; kinds are sign-flip, alie, label-flip, equivocation, silent, …
+    /// @NODE:KIND[:FACTOR] for one node, by its name or index; kinds are sign-flip, alie, label-flip, equivocation, silent, …
     #[arg(long, value_name = "SPEC", value_delimiter = ',')]
     pub faulty: Vec<Role>,
-    /// Run without faults first, for comparison
+    /// Run without faults first, to measure what they cost
     #[arg(long, requires = "faulty")]
     pub baseline: bool,
     /// Run every node as a child process instead of a task
@@ -91,6 +90,9 @@ pub(crate) struct LocalArgs {
     /// Write the model to a new folder at the end, for PyTorch or transformers
     #[arg(long, value_name = "FOLDER", conflicts_with = "processes")]
     pub export: Option<PathBuf>,
+    /// Write the run's curve as a CSV file: time, round, losses, accuracy and bytes. Vector algorithms have their consensus distance
+    #[arg(long, value_name = "FILE")]
+    pub trace: Option<PathBuf>,
     /// Print one JSON object, and nothing else, on stdout
     #[arg(long)]
     pub json: bool,
@@ -103,6 +105,21 @@ pub(crate) struct LocalArgs {
 }
 
 impl LocalArgs {
+    /// Refuses rates and times that are not positive.
+    pub(crate) fn check_rates(&self) -> Result<()> {
+        for (name, rate) in
+            [("--edge-rate", self.edge_rate), ("--gradient-rate", self.gradient_rate)]
+        {
+            let is_wrong = rate.is_some_and(|rate| !(rate > 0.0 && rate.is_finite()));
+            refuse_if(is_wrong, format!("{name} must be a positive number"))?;
+        }
+        let has_time = self.timeout.is_none_or(|timeout| timeout > 0.0 && timeout < 1e9);
+        refuse_if(
+            !(has_time && self.exchanges_per_round > 0.0),
+            "--timeout and --exchanges-per-round must be positive",
+        )
+    }
+
     /// The inputs of each node, if each has a file.
     pub(super) fn own_inputs(&self) -> Vec<Inputs> {
         if self.run.shards != Shards::Own {
@@ -116,7 +133,7 @@ impl LocalArgs {
     /// one machine, none is slower for long, and no link is.
     pub(super) fn is_lockstep(&self) -> bool {
         !self.run.inputs.training_script(None).is_empty()
-            && self.faulty.iter().all(|role| role.fault.kind.is_value())
+            && self.faulty.iter().all(|role| role.attack.fault().kind.is_value())
     }
 
     /// When the nodes give up, in a run that should take this long.
@@ -331,7 +348,7 @@ fn asked(args: &LocalArgs) -> LocalGradient {
 pub(crate) fn method(args: &LocalArgs) -> Result<Option<MethodKind>> {
     let probes =
         args.gradient == Some(LocalGradient::Mixed) || args.algorithm == AlgorithmName::Justonebyte;
-    let needs_sparse = args.faulty.iter().any(|role| role.fault.kind.needs_sparse());
+    let needs_sparse = args.faulty.iter().any(|role| role.attack.fault().kind.needs_sparse());
     refuse_if(
         probes && args.run.method == Some(MethodKind::Sparse),
         "--method sparse needs backward passes at all nodes; leave --gradient and --algorithm out",
@@ -389,27 +406,6 @@ pub(crate) fn shares_of(
     })
 }
 
-/// The nodes of a run: their graph, how they measure, and which misbehave.
-#[derive(Clone, Copy)]
-pub(crate) struct Cast<'a> {
-    pub(crate) args: &'a LocalArgs,
-    pub(crate) topology: &'a Topology,
-    pub(crate) shares: &'a [f64],
-    pub(crate) gradients: &'a [Gradient],
-    pub(crate) faults: &'a [Option<Fault>],
-}
-
-impl Cast<'_> {
-    /// The protocol's settings at one of the nodes with these identities.
-    pub(super) fn config(&self, ids: &[NodeId], index: usize) -> Config {
-        let shares = shares_of(self.topology, self.shares, index);
-        Config {
-            edge_shares: shares.map(|(neighbor, share)| (ids[neighbor], share)).collect(),
-            ..config(self.args, self.gradients, index)
-        }
-    }
-}
-
 /// Arguments that only the vector algorithms use.
 #[derive(Clone, Debug, clap::Args)]
 pub(crate) struct VectorArgs {
@@ -437,9 +433,6 @@ pub(crate) struct VectorArgs {
     /// Momentum factor (default: 0.99 for monna, 0.9 for acid and gossip)
     #[arg(long)]
     pub momentum: Option<f64>,
-    /// Write a CSV file during the run: time, events, bytes, training losses and consensus distance
-    #[arg(long, value_name = "FILE")]
-    pub trace: Option<PathBuf>,
 }
 
 /// The threads in which all nodes of a graph run.

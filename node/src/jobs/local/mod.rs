@@ -3,37 +3,41 @@
 mod announce;
 pub(crate) mod args;
 pub(crate) mod baselines;
+pub(crate) mod links;
 pub(crate) mod own_rows;
 pub(crate) mod plan;
 pub(crate) mod processes;
 pub(crate) mod report;
 mod results;
 mod scripts;
-mod tasks;
+pub(crate) mod tasks;
+mod verdict;
 
+use std::path::Path;
 use std::sync::Arc;
 use std::time::Instant;
 
 use anyhow::Result;
 use rumormill::base::time::Time;
-use rumormill::fault::Fault;
 use rumormill::model::objective::Split;
 use rumormill::run::manifest::Founders;
-use rumormill::subspace::projected_gradient::Gradient;
 use rumormill_supervisor::Found;
 use rumormill_topology::Topology;
 
 use crate::daemon::report::view::Measure;
 use crate::driver::{Command, Preparation, Remote, ScriptCommand};
-use crate::jobs::local::args::{Cast, LocalArgs, identity, runtime};
+use crate::jobs::local::args::{LocalArgs, identity, runtime};
 use crate::jobs::local::plan::LocalPlan;
 use crate::jobs::local::report::Summary;
 use crate::script::Session;
 use crate::storage::identity::Identity;
-use announce::announce;
-use results::Results;
+use crate::verdict::criterion::Scale;
+use crate::verdict::outcome::Outcome;
+use announce::{announce, check_faults};
+use results::{Ended, Results, write_files};
 use scripts::Networks;
 use tasks::tasks;
+use verdict::Verdict;
 
 /// A run on this machine.
 pub(crate) struct Local {
@@ -101,41 +105,38 @@ fn train(args: &LocalArgs, topology: &Topology, remote: &Remote) -> Result<u8> {
     let is_long = times.is_some_and(|(evaluation_s, limit_s)| evaluation_s > 0.02 * limit_s);
     let before = prepared.evaluate_base(if is_long { Split::Sample } else { Split::Test })?;
     prepared.set_baseline(&before);
-    let LocalPlan { args, prepared, faults, .. } = &plan;
-    let only_probes = plan.cast().gradients.iter().all(|gradient| *gradient == Gradient::Probe);
-    announce(args, topology, prepared, only_probes);
+    let LocalPlan { args, prepared, .. } = &plan;
+    check_faults(&plan)?;
+    announce(&plan);
     let members = plan.members()?;
     let results = (!args.processes).then(|| Arc::new(Results::open(args, prepared)));
     let runtime = runtime(topology)?;
-    let run = |faults: &[Option<Fault>], results: Option<&Arc<Results>>| {
-        let nodes = Cast { faults, ..plan.cast() };
-        match args.processes {
-            true => processes::run(&nodes, &identities, prepared, remote),
-            false => runtime.block_on(tasks(
-                &nodes,
-                &identities,
-                members.clone(),
-                results,
-                &mut Vec::new(),
-                remote,
-            )),
+    let run = |plan: &LocalPlan, results: Option<&Arc<Results>>| {
+        if args.processes {
+            return processes::run(plan, remote);
         }
+        let lines =
+            runtime.block_on(tasks(plan, members.clone(), results, &mut Vec::new(), remote))?;
+        Ok(Ended { lines, folder: results.and_then(|own| own.path()).map(Path::to_owned) })
     };
-    let baseline = match args.baseline {
-        true => {
-            say!("first the run without faults");
-            let lines = run(&vec![None; identities.len()], None)?;
-            if lines.iter().any(|line| line.stopped) {
-                return Ok(5);
-            }
-            let honest = || lines.iter().zip(faults).filter(|(_, fault)| fault.is_none());
-            let sum: f64 = honest().map(|(line, _)| line.accuracy).sum();
-            Some(sum / honest().count() as f64)
+    let mut baseline = None;
+    let mut baseline_accuracy = None;
+    if args.baseline {
+        say!("first the run without faults");
+        let mut clean = plan.clone();
+        clean.liars.clear();
+        let lines = run(&clean, None)?.lines;
+        if lines.iter().any(|line| line.stopped) {
+            return Ok(5);
         }
-        false => None,
-    };
+        let honest = plan.honest();
+        let sum: f64 = honest.iter().map(|&node| lines[node].accuracy).sum();
+        baseline_accuracy = Some(sum / honest.len() as f64);
+        baseline = Some((Outcome::of_nodes(&lines), Scale::new(prepared, &before)));
+        say!("now the run with faults");
+    }
     let started = Instant::now();
-    let mut lines = run(faults, results.as_ref())?;
+    let Ended { mut lines, folder } = run(&plan, results.as_ref())?;
     prepared.works()?;
     let seconds = started.elapsed().as_secs_f64();
     own_rows::tell_gains(&members, &mut lines);
@@ -145,7 +146,9 @@ fn train(args: &LocalArgs, topology: &Topology, remote: &Remote) -> Result<u8> {
         .filter(|_| prepared.manifest.sparse.is_none() && !prepared.manifest.is_black_box());
     summary.method = Some(prepared.manifest.method);
     summary.rmse = prepared.dataset.target.map(|(scale, _)| summary.loss.mean.sqrt() / scale);
-    (summary.baseline_accuracy, summary.loss.before) = (baseline, Some(before.loss));
+    summary.baseline_accuracy = baseline_accuracy;
+    summary.loss.before = Some(before.loss);
+    summary.verdict = Verdict::of(&plan, &summary.per_node, baseline);
     if args.json {
         crate::console::print(&(serde_json::to_string(&summary)? + "\n"))?;
         // The Python package reads stdout, and shows its user the rest.
@@ -157,10 +160,12 @@ fn train(args: &LocalArgs, topology: &Topology, remote: &Remote) -> Result<u8> {
         if let Some(peak) = crate::system::memory::peak().filter(|_| !args.processes) {
             say!("at most {} MB of memory were used", peak / 1_000_000);
         }
-        if let Some(folder) = results.as_ref().and_then(|results| results.folder.as_ref()) {
-            say!("{} has the curve and the numbers of this run", folder.path.display());
+        if let Some(folder) = &folder
+            && (!args.processes || summary.verdict.is_some())
+        {
+            say!("{} has the curve and the numbers of this run", folder.display());
         }
-        if !prepared.manifest.is_black_box() {
+        if !prepared.manifest.is_black_box() && plan.liars.is_empty() {
             say!(
                 "next: train your own table with --data FILE, or with friends by `rumormill share`"
             );
@@ -169,5 +174,12 @@ fn train(args: &LocalArgs, topology: &Topology, remote: &Remote) -> Result<u8> {
     for warning in summary.warnings(args) {
         say!("warning: {warning}");
     }
-    Ok(summary.exit_code())
+    let written = write_files(&plan, &summary, folder.as_deref());
+    let code = summary.exit_code();
+    if let Some(verdict) = summary.verdict.as_ref()
+        && !args.json
+    {
+        crate::console::print(&format!("\n{verdict}"))?;
+    }
+    written.and(Ok(code))
 }

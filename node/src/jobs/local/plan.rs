@@ -2,41 +2,61 @@
 //!
 //! A plan opens no socket, so the simulator can play the same one.
 
-use std::sync::Arc;
+use std::collections::BTreeMap;
+use std::sync::{Arc, OnceLock};
+use std::time::Duration;
 
 use anyhow::{Context, Result};
 use clap::{Args, Command, FromArgMatches};
 use rumormill::base::id::NodeId;
 use rumormill::fault::Fault;
+use rumormill::fault::value_attack::OwnAttack;
 use rumormill::protocol::Config;
 use rumormill::run::manifest::Founders;
 use rumormill::subspace::projected_gradient::Gradient;
 use rumormill_topology::Topology;
+use rumormill_topology::structure::smallest_cut;
 
 use super::args::{
-    AlgorithmName, Cast, LocalArgs, edge_shares, exchanges_per_round, gradients, method, required,
-    topology,
+    AlgorithmName, LocalArgs, config, edge_shares, exchanges_per_round, gradients, method,
+    required, shares_of, topology,
 };
-use super::own_rows;
-use crate::config::fault::cast;
+use super::{links, own_rows};
+use crate::config::emulation::{Emulation, Impairment};
+use crate::config::fault::fits;
 use crate::config::gradient::GradientChoice;
-use crate::config::prepared::{Prepared, cores};
+use crate::config::ingredients::ingredients;
+use crate::config::prepared::{Prepared, cores, round_s};
+use crate::config::roles::{Attack, Liars, cast, label};
 use crate::config::run_args::RunArgs;
 use crate::console::usage;
 use crate::script::Session;
+use crate::verdict::tolerance::{Tolerance, can_stall};
+
+/// The least seconds without progress after which real nodes give up: if their faults can stall
+/// the run, and with other faults or bad links.
+const EXPECTED_STANDSTILL_S: f64 = 20.0;
+const STANDSTILL_S: f64 = 120.0;
 
 /// A run of `local` before its nodes start.
+#[derive(Clone)]
 pub struct LocalPlan {
-    pub(super) args: LocalArgs,
+    pub(crate) args: LocalArgs,
     /// Which nodes are neighbors.
     pub topology: Topology,
     /// The run as the first node has it.
     pub prepared: Prepared,
-    /// The fault of each node, or `None` if it is honest.
-    pub faults: Vec<Option<Fault>>,
-    gradients: Vec<Gradient>,
+    /// The faulty nodes.
+    pub liars: Liars,
+    /// The function of each liar whose attack a user has written.
+    pub own_attacks: BTreeMap<usize, Arc<dyn OwnAttack>>,
+    /// Honest nodes that send no gradients.
+    pub abstaining: Vec<usize>,
+    /// See [`LocalPlan::smallest_cut`].
+    cut: Arc<OnceLock<Option<Vec<usize>>>>,
+    pub(super) gradients: Vec<Gradient>,
     /// Each edge's share of the exchanges.
-    shares: Vec<f64>,
+    pub(super) shares: Vec<f64>,
     /// The script of each node. Empty if the nodes compute the model themselves.
     sessions: Vec<Arc<Session>>,
 }
@@ -49,7 +69,7 @@ impl LocalPlan {
     /// The flags, the data or the scripts make no run.
     pub fn from_flags(
         flags: &[String],
-        id: fn(usize) -> NodeId,
+        id: impl Fn(usize) -> NodeId,
         sessions: &[Arc<Session>],
     ) -> Result<LocalPlan> {
         let command = LocalArgs::augment_args(Command::new("local").no_binary_name(true));
@@ -64,7 +84,7 @@ impl LocalPlan {
     }
 
     /// A plan for nodes that compute the model themselves.
-    pub(super) fn new(
+    pub(crate) fn new(
         args: &LocalArgs,
         topology: &Topology,
         founders: Founders,
@@ -74,7 +94,7 @@ impl LocalPlan {
         if args.algorithm == AlgorithmName::Justonebyte {
             settings.staleness = Some(1);
         }
-        let lies = args.faulty.iter().any(|role| role.fault.kind.is_value());
+        let lies = args.faulty.iter().any(|role| role.attack.fault().kind.is_value());
         if lies && nodes >= 4 && !settings.is_spsa() {
             settings = settings.defended();
         }
@@ -111,13 +131,27 @@ impl LocalPlan {
         topology: &Topology,
         mut prepared: Prepared,
     ) -> Result<LocalPlan> {
-        let faults = cast(&args.faulty, topology, &prepared.manifest).map_err(usage)?;
+        for role in &args.faulty {
+            fits(role.attack.fault(), &prepared.manifest).map_err(usage)?;
+        }
+        let liars = cast(&args.faulty, topology).map_err(usage)?;
         prepared.manifest.lab = !args.faulty.is_empty();
         let gradients = gradients(&args, &prepared, topology.node_count())?;
         let shares = edge_shares(&args, topology)?;
         args.exchanges_per_round = exchanges_per_round(&args, topology, &shares);
         let topology = topology.clone();
-        Ok(LocalPlan { args, topology, prepared, faults, gradients, shares, sessions: Vec::new() })
+        Ok(LocalPlan {
+            args,
+            topology,
+            prepared,
+            liars,
+            own_attacks: BTreeMap::new(),
+            abstaining: Vec::new(),
+            cut: Arc::default(),
+            gradients,
+            shares,
+            sessions: Vec::new(),
+        })
     }
 
     /// The run as each node has it, with its own rows or its own script.
@@ -138,11 +172,92 @@ impl LocalPlan {
 
     /// The protocol's settings at each of the nodes with these identities.
     pub fn configs(&self, ids: &[NodeId]) -> Vec<Config> {
-        (0..ids.len()).map(|index| self.cast().config(ids, index)).collect()
+        let of_node = |index| {
+            let shares = shares_of(&self.topology, &self.shares, index);
+            Config {
+                edge_shares: shares.map(|(neighbor, share)| (ids[neighbor], share)).collect(),
+                ..config(&self.args, &self.gradients, index)
+            }
+        };
+        (0..ids.len()).map(of_node).collect()
     }
 
-    pub(super) fn cast(&self) -> Cast<'_> {
-        let LocalPlan { args, topology, shares, gradients, faults, .. } = self;
-        Cast { args, topology, shares, gradients, faults }
+    /// The fault of a node, or `None` if it is honest.
+    pub fn fault(&self, node: usize) -> Option<Fault> {
+        self.liars.get(&node).map(Attack::fault)
+    }
+
+    /// The nodes without a fault.
+    pub fn honest(&self) -> Vec<usize> {
+        (0..self.topology.node_count()).filter(|node| !self.liars.contains_key(node)).collect()
+    }
+
+    /// One line with the run's gradients, rates and defense.
+    pub(crate) fn ingredients(&self) -> String {
+        ingredients(
+            &self.prepared.manifest,
+            &self.gradients,
+            self.args.rates,
+            Some(self.gradients.len()),
+        )
+    }
+
+    /// The faults beside what the run tolerates.
+    pub(crate) fn tolerance(&self) -> Tolerance {
+        Tolerance::new(&self.prepared.manifest, &self.topology, &self.liars, self.smallest_cut())
+    }
+
+    /// The fewest nodes that cut the graph, unless it is complete.
+    pub(crate) fn smallest_cut(&self) -> Option<&[usize]> {
+        self.cut.get_or_init(|| smallest_cut(&self.topology)).as_deref()
+    }
+
+    /// Whether its faults or its dead edges can keep an honest node from the end.
+    pub(super) fn can_stall(&self) -> bool {
+        can_stall(&self.prepared.manifest, &self.topology, &self.liars)
+    }
+
+    /// The time without progress after which real nodes give up. `None` if nothing disturbs the
+    /// run, or if it has scripts: these may be slow, and the supervisor ends their waits.
+    pub(super) fn standstill(&self) -> Option<Duration> {
+        let is_disturbed = !(self.liars.is_empty() && self.abstaining.is_empty())
+            || links::is_impaired(&self.topology);
+        if !is_disturbed || !self.sessions.is_empty() {
+            return None;
+        }
+        let Prepared { manifest, spec, measuring_s, .. } = &self.prepared;
+        let least_s = if self.can_stall() { EXPECTED_STANDSTILL_S } else { STANDSTILL_S };
+        let step_s = round_s(spec, *measuring_s, self.topology.node_count());
+        let round_s = step_s * f64::from(manifest.local_steps());
+        Some(links::standstill_limit(&self.args, &self.topology, round_s, least_s))
+    }
+
+    /// The time after which nodes stop although the user has set no limit. Nobody knows how long
+    /// scripts take, or rounds on emulated links.
+    pub(super) fn default_timeout_s(&self) -> Option<f64> {
+        let is_known = self.sessions.is_empty() && !links::is_impaired(&self.topology);
+        let expected_s = self.prepared.expected_s(self.topology.node_count());
+        (is_known && self.args.timeout.is_none()).then(|| self.args.timeout_s(expected_s))
+    }
+
+    /// What each of the real nodes with these identities knows about the graph.
+    pub(super) fn emulations(&self, ids: &[NodeId]) -> Vec<Emulation> {
+        let common = Emulation {
+            names: (0..ids.len()).map(|node| (ids[node], label(&self.topology, node))).collect(),
+            standstill: self.standstill(),
+            tolerance: (!self.liars.is_empty()).then(|| self.tolerance().of_graph()),
+            ..Emulation::default()
+        };
+        let mut all = vec![common; ids.len()];
+        for edge in self.topology.edges() {
+            if let Some(link) = Impairment::of(edge) {
+                all[edge.a].links.push((ids[edge.b], link));
+                all[edge.b].links.push((ids[edge.a], link));
+            }
+        }
+        for &node in &self.abstaining {
+            all[node].abstains = true;
+        }
+        all
     }
 }

@@ -6,12 +6,14 @@ use std::process::{Child, Command, Stdio};
 use anyhow::{Context, Result, bail};
 use rumormill::protocol::{EdgeRate, GradientClock};
 
-use crate::config::prepared::Prepared;
+use super::plan::LocalPlan;
+use super::results::Ended;
 use crate::config::run_file::RunFile;
 use crate::daemon::report::summary::NodeSummary;
 use crate::driver::Remote;
-use crate::jobs::local::args::{Cast, config, shares_of};
+use crate::jobs::local::args::{config, identity, shares_of};
 use crate::member::running::run_together;
+use crate::member::save::kept_folder;
 use crate::storage::checkpoint::write_base;
 use crate::storage::identity::Identity;
 
@@ -29,25 +31,27 @@ impl Drop for Children {
 }
 
 /// Starts a child process per node, and collects the results.
-pub(crate) fn run(
-    cast: &Cast<'_>,
-    identities: &[Identity],
-    prepared: &Prepared,
-    remote: &Remote,
-) -> Result<Vec<NodeSummary>> {
+pub(super) fn run(plan: &LocalPlan, remote: &Remote) -> Result<Ended> {
     let folder = crate::system::private_temporary_folder("rumormill-local-")
         .context("cannot make a temporary folder; set TMPDIR")?;
-    spawn(cast, identities, prepared, folder.path(), remote)
+    let mut lines = spawn(plan, folder.path(), remote)?;
+    let first = plan.honest()[0];
+    let curve =
+        std::fs::read_to_string(folder.path().join(first.to_string()).join("metrics.jsonl"));
+    lines[first].curve = curve
+        .unwrap_or_default()
+        .lines()
+        .filter_map(|line| serde_json::from_str(line).ok())
+        .collect();
+    Ok(Ended { lines, folder: kept_folder(&folder.path().join(first.to_string())) })
 }
 
-fn spawn(
-    cast: &Cast<'_>,
-    identities: &[Identity],
-    prepared: &Prepared,
-    folder: &std::path::Path,
-    remote: &Remote,
-) -> Result<Vec<NodeSummary>> {
-    let &Cast { args, topology, shares, gradients, faults } = cast;
+fn spawn(plan: &LocalPlan, folder: &std::path::Path, remote: &Remote) -> Result<Vec<NodeSummary>> {
+    let LocalPlan { args, topology, shares, gradients, prepared, .. } = plan;
+    let identities =
+        Vec::from_iter((0..topology.node_count()).map(|node| identity(args.run.seed(), node)));
+    let emulations = plan.emulations(&Vec::from_iter(identities.iter().map(Identity::node_id)));
+    let timeout_s = args.timeout.or(plan.default_timeout_s());
     let mut node = args.run.node_settings();
     if prepared.manifest.continues.is_some() {
         node = node.with_base(&write_base(
@@ -66,9 +70,14 @@ fn spawn(
         if let Some(own) = args.own_inputs().get(index) {
             node.inputs.data.clone_from(&own.data);
         }
-        let file = RunFile { run, node, faults: faults[index] };
+        let file = RunFile { run, node, faults: plan.fault(index) };
         let run_file = folder.join(format!("{index}.toml"));
         crate::storage::file::write_atomically(&run_file, &file.render()?)?;
+        let emulation = folder.join(format!("{index}.json"));
+        crate::storage::file::write_atomically(
+            &emulation,
+            serde_json::to_vec(&emulations[index])?,
+        )?;
         let mut command = Command::new(&program);
         command
             .args([
@@ -87,7 +96,9 @@ fn spawn(
             .arg("--data-dir")
             .arg(&directory)
             .args(["--listen", &addresses[index], "--index", &index.to_string()])
-            .args(["--timeout", &args.timeout_s(prepared.expected_s(identities.len())).to_string()])
+            .arg("--emulation")
+            .arg(&emulation)
+            .args(timeout_s.map(|seconds| format!("--timeout={seconds}")))
             .args(["--gradient", &gradients[index].to_string()])
             .args(["--exchanges-per-round", &args.exchanges_per_round.to_string()])
             .stdout(Stdio::piped())
@@ -127,10 +138,9 @@ fn spawn(
                 command.args([name, &rate.to_string()]);
             }
         }
-        if faults[index].is_some() {
-            let others = identities.iter().zip(faults).filter(|(_, fault)| fault.is_some());
-            for (other, _) in others {
-                command.args(["--colluder", &other.node_id().to_string()]);
+        if plan.liars.contains_key(&index) {
+            for &other in plan.liars.keys() {
+                command.args(["--colluder", &identities[other].node_id().to_string()]);
             }
         }
         for (neighbor, share) in shares_of(topology, shares, index) {

@@ -8,6 +8,7 @@ use serde::Serialize;
 use crate::daemon::report::summary::{NodeSummary, Passes, RunLength, SparsePace};
 use crate::daemon::report::view::Measure;
 use crate::jobs::local::args::LocalArgs;
+use crate::jobs::local::verdict::Verdict;
 use crate::member::save::report_failure;
 
 /// Smallest, mean and largest of a quantity over the honest nodes.
@@ -152,6 +153,9 @@ pub(crate) struct Summary {
     pub honest_excluded_fraction: f64,
     /// Mean held-out accuracy of the same nodes in the same run without faults, if one was made.
     pub baseline_accuracy: Option<f64>,
+    /// Whether the run has withstood its faults, if it had some and was not stopped.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub verdict: Option<Verdict>,
     /// What `accuracy` means.
     #[serde(skip)]
     pub measure: Measure,
@@ -328,6 +332,9 @@ impl Summary {
                 Measure::Reward => format!("reward fell from {:.4} to {:.4}", -before, -self.loss.mean),
                 _ => format!("loss rose from {before:.4} to {:.4}", self.loss.mean),
             };
+            if !self.faulty.is_empty() {
+                return format!("the held-out {change}");
+            }
             let advice = match args.run.rounds {
                 Some(_) => "without --rounds and --step, a run ends with its best model",
                 None => "more rows help most",
@@ -426,6 +433,7 @@ impl Summary {
                 if node.certified == Some(false) { "  (not finished)" } else { "" },
             );
         }
+        let stalled = self.per_node.iter().filter(|node| node.stalled && !node.faulty);
         let rate = self.probes as f64 / self.seconds;
         let what = if self.exchanges.is_some() {
             "gradients"
@@ -436,7 +444,7 @@ impl Summary {
         };
         text += &format!(
             "\n{} rounds, {} {what} in {:.1} s ({:.0} per second), {:.1} % of the time idle\n",
-            self.stopped_at().unwrap_or(self.rounds),
+            self.stopped_at().or(stalled.map(|node| node.round).min()).unwrap_or(self.rounds),
             self.probes,
             self.seconds,
             rate,
@@ -481,7 +489,7 @@ impl Summary {
             return String::new();
         }
         let mut text = format!(
-            "\n{:>4}  {:<20} {:>8} {:>6} {:>6}  {}\n",
+            "\n{:>width$}  {:<20} {:>8} {:>6} {:>6}  {}\n",
             "node", "fault", "selected", "trust", "audits", "excluded"
         );
         let number = |value: Option<f64>| value.map_or("-".into(), |value| format!("{value:.2}"));
@@ -541,6 +549,15 @@ impl Summary {
                 "STOPPED at round {round} of {}, with {} so far",
                 self.rounds,
                 self.measure.text(self.accuracy.mean)
+            );
+        }
+        if let Some(node) = self.per_node.iter().find(|node| node.stalled && !node.faulty) {
+            return format!(
+                "STALLED at round {} of {}: node {} waited for {}",
+                node.round,
+                self.rounds,
+                self.name(node.index),
+                node.missing
             );
         }
         let agreement = if self.agreement.identical == Some(true) && self.honest == 1 {

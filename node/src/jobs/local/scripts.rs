@@ -10,11 +10,13 @@ use rumormill_supervisor::Found;
 use rumormill_topology::Topology;
 use tokio::runtime::Runtime;
 
+use super::announce::{announce_ingredients, check_faults};
 use super::args::{LocalArgs, identity, runtime};
 use super::plan::LocalPlan;
 use super::report::Summary;
-use super::results::Results;
+use super::results::{Results, write_files};
 use super::tasks::tasks;
+use super::verdict::Verdict;
 use crate::config::gradient::GradientChoice;
 use crate::config::method::statement;
 use crate::daemon::report::summary::NodeSummary;
@@ -75,6 +77,7 @@ pub(super) fn run(
     let founders = Founders::Members(identities.iter().map(Identity::node_id).collect());
     let plan = LocalPlan::of_scripts(args, topology, founders, sessions)?;
     let LocalPlan { args, prepared, .. } = &plan;
+    check_faults(&plan)?;
     let results = Arc::new(Results::open(args, prepared));
     let manifest = &prepared.manifest;
     let parameters = prepared.task.base.layout().buffers().start;
@@ -90,10 +93,12 @@ pub(super) fn run(
             earlier + 1
         ),
     }
+    if manifest.earlier_trainings == 0 {
+        announce_ingredients(&plan);
+    }
     let started = Instant::now();
     let mut lines = networks.runtime.block_on(tasks(
-        &plan.cast(),
-        &identities,
+        &plan,
         members,
         Some(&results),
         &mut networks.idle,
@@ -106,20 +111,30 @@ pub(super) fn run(
         return Ok(0);
     }
     if sessions.iter().all(|session| session.has_last_model()) {
-        // The end of all scripts is the end of the run.
+        // The end of all scripts is the end of the run, unless they have gone on without it.
+        let last = lines.iter().filter(|line| !line.faulty).map(|line| line.round).max();
         for line in &mut lines {
-            (line.certified, line.stopped) = (Some(true), false);
-            line.length.iter_mut().for_each(|length| length.rounds = line.round);
+            line.stalled = plan.can_stall() && (line.round == 0 || Some(line.round) < last);
+            line.certified = Some(!line.stalled);
+            line.stopped = false;
+            if let Some(length) = &mut line.length {
+                length.rounds = line.round;
+            }
         }
     }
     let mut summary = Summary::new(args, topology, started.elapsed().as_secs_f64(), lines);
     (summary.measure, summary.method, summary.step) =
         (Measure::TrainingLoss, Some(manifest.method), None);
+    summary.verdict = Verdict::of(&plan, &summary.per_node, None);
     if args.json {
         crate::console::print(&(serde_json::to_string(&summary)? + "\n"))?;
     }
     // Stdout is the script's.
     crate::console::write_stderr(&summary.to_text());
+    if let Some(verdict) = &summary.verdict {
+        crate::console::write_stderr(&format!("\n{verdict}"));
+    }
+    write_files(&plan, &summary, results.path())?;
     Ok(summary.exit_code())
 }
 

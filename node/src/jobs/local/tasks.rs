@@ -7,8 +7,11 @@ use std::time::{Duration, Instant};
 
 use anyhow::Result;
 use indicatif::{ProgressBar, ProgressStyle};
+use rumormill::fault::value_attack::Crowds;
 use rumormill_supervisor::{DEADLINES, duration};
 
+use super::links;
+use super::plan::LocalPlan;
 use super::results::Results;
 use crate::config::amount::Bytes;
 use crate::config::fault::{Lab, sends_too_much};
@@ -21,101 +24,119 @@ use crate::daemon::report::api::Handle;
 use crate::daemon::report::history::HistoryFiles;
 use crate::daemon::report::status_report::StatusReport;
 use crate::daemon::report::summary::NodeSummary;
-use crate::daemon::setup::NetworkSource;
-use crate::daemon::setup::Setup;
+use crate::daemon::setup::{NetworkSource, NodeEnd, Setup};
 use crate::driver::Remote;
-use crate::jobs::local::args::{Cast, network};
-use crate::member::running::{AbortOnDrop, run_nodes};
+use crate::jobs::local::args::{identity, network};
+use crate::member::running::{AbortOnDrop, join_all, run_nodes};
 use crate::net::IdleNetwork;
 use crate::net::{allow_oversized, network_limits};
 use crate::script::Session;
-use crate::storage::identity::Identity;
 
-/// Runs all nodes as tasks of this process. Each has its own copy of the prepared run.
+/// The nodes of a plan, which listen and know their neighbors.
+struct Nodes {
+    daemons: Vec<Daemon>,
+    handles: Vec<Handle>,
+    /// The first one measures the curve.
+    honest: Vec<Handle>,
+}
+
+impl Nodes {
+    /// Each node has its own copy of the prepared run, and its `kept` network if there is one.
+    /// `complete` adds to each setup what the command needs.
+    async fn start(
+        plan: &LocalPlan,
+        members: Vec<Prepared>,
+        kept: Vec<IdleNetwork>,
+        mut complete: impl FnMut(&mut Setup),
+    ) -> Result<Nodes> {
+        let LocalPlan { args, topology, .. } = plan;
+        let nodes = topology.node_count();
+        let ids = Vec::from_iter((0..nodes).map(|node| identity(args.run.seed(), node).node_id()));
+        let colluders = Vec::from_iter(plan.liars.keys().map(|&node| ids[node]));
+        let crowds = Crowds::default();
+        let honest = plan.honest();
+        let mut kept = kept.into_iter();
+        let mut daemons = Vec::new();
+        let mut handles = Vec::new();
+        let mut addresses = Vec::new();
+        let parts = members.into_iter().zip(plan.configs(&ids)).zip(plan.emulations(&ids));
+        for (index, ((prepared, config), emulation)) in parts.enumerate() {
+            let fault = plan.fault(index);
+            let mut sockets = network_limits(network(args, topology, &ids, index)?);
+            if sends_too_much(fault) {
+                allow_oversized(&mut sockets);
+            }
+            let network = match kept.next() {
+                Some(idle) => NetworkSource::Kept(Box::new(idle.wake(sockets.kad).await)),
+                None => NetworkSource::New(Box::new(sockets)),
+            };
+            // The others are known once they listen.
+            let neighbors = Peering::Only(BTreeMap::new());
+            let computes = prepared.task.script().is_none();
+            let mut setup = Setup {
+                // The supervisor keeps `--timeout`.
+                timeout: plan.default_timeout_s().map(Duration::from_secs_f64),
+                lab: fault.map(|fault| Lab {
+                    fault: Some(fault),
+                    own_attack: plan.own_attacks.get(&index).cloned(),
+                    crowds: Arc::clone(&crowds),
+                    ..Lab::new(&prepared, colluders.clone())
+                }),
+                emulation,
+                follows_history: index == honest[0],
+                gradient_s: computes.then(|| round_s(&prepared.spec, prepared.measuring_s, nodes)),
+                ..Setup::new(prepared, identity(args.run.seed(), index), config, network, neighbors)
+            };
+            complete(&mut setup);
+            let (mut daemon, handle) = Daemon::new(setup)?;
+            addresses.push(daemon.listening().await);
+            daemons.push(daemon);
+            handles.push(handle);
+        }
+        for (index, daemon) in daemons.iter_mut().enumerate() {
+            let neighbors = topology.neighbors(index).into_iter();
+            let neighbors = neighbors.map(|neighbor| (ids[neighbor], addresses[neighbor].clone()));
+            daemon.set_neighbors(Peering::Only(neighbors.collect()));
+        }
+        let honest = honest.iter().map(|&node| handles[node].clone()).collect();
+        Ok(Nodes { daemons, handles, honest })
+    }
+}
+
+/// Runs all nodes as tasks of this process, and shows them.
 ///
 /// Nodes with scripts take the `networks` of their last training, and leave their own there.
 pub(super) async fn tasks(
-    cast: &Cast<'_>,
-    identities: &[Identity],
-    prepared: Vec<Prepared>,
+    plan: &LocalPlan,
+    members: Vec<Prepared>,
     results: Option<&Arc<Results>>,
     networks: &mut Vec<IdleNetwork>,
     remote: &Remote,
 ) -> Result<Vec<NodeSummary>> {
-    let &Cast { args, topology, faults, .. } = cast;
-    let nodes = identities.len();
-    let ids: Vec<_> = identities.iter().map(Identity::node_id).collect();
-    let faulty = ids.iter().zip(faults).filter(|(_, fault)| fault.is_some());
-    let lab = Lab::new(&prepared[0], faulty.map(|(id, _)| *id).collect());
+    let args = &plan.args;
     let started = std::time::SystemTime::now().duration_since(std::time::UNIX_EPOCH);
-    let curves = format!("{}-{}", prepared[0].manifest.name, started.unwrap_or_default().as_secs());
+    let curves =
+        format!("{}-{}", plan.prepared.manifest.name, started.unwrap_or_default().as_secs());
     let (written, was_written) = std::sync::mpsc::channel();
     let mut on_model = results.cloned().map(|results| -> OnModel {
         Box::new(move |model: FinalModel<'_>| {
             let _ = written.send(results.keeper.write(results.folder.as_ref(), &model));
         })
     });
-    let mut daemons = Vec::with_capacity(nodes);
-    let mut handles = Vec::with_capacity(nodes);
-    let mut addresses = Vec::with_capacity(nodes);
     let sessions =
-        Vec::from_iter(prepared.iter().filter_map(|prepared| prepared.task.script().cloned()));
-    let mut kept = std::mem::take(networks).into_iter();
-    for (index, (identity, prepared)) in identities.iter().zip(prepared).enumerate() {
-        let fault = faults[index];
-        let mut config = network_limits(network(args, topology, &ids, index)?);
-        if sends_too_much(fault) {
-            allow_oversized(&mut config);
+        Vec::from_iter(members.iter().filter_map(|member| member.task.script().cloned()));
+    let complete = |setup: &mut Setup| {
+        setup.wait = Some(remote.wait.clone());
+        if setup.follows_history {
+            setup.on_model = on_model.take();
+            setup.history_files = HistoryFiles {
+                metrics: results.and_then(|own| Some(own.path()?.join("metrics.jsonl"))),
+                tensorboard: args.show.curves(&curves),
+            };
         }
-        let network = match kept.next() {
-            Some(idle) => NetworkSource::Kept(Box::new(idle.wake(config.kad).await)),
-            None => NetworkSource::New(Box::new(config)),
-        };
-        let is_first_honest = fault.is_none() && faults[..index].iter().all(Option::is_some);
-        let config = cast.config(&ids, index);
-        let identity = Identity::from_seed(*identity.seed());
-        // The others are known once they listen.
-        let neighbors = Peering::Only(BTreeMap::new());
-        // The supervisor keeps `--timeout`. Without it, a run of known length still has a limit.
-        let has_default_limit = sessions.is_empty() && args.timeout.is_none();
-        let timeout_s = has_default_limit.then(|| args.timeout_s(prepared.expected_s(nodes)));
-        let setup = Setup {
-            on_model: on_model.take_if(|_| is_first_honest),
-            timeout: timeout_s.map(Duration::from_secs_f64),
-            lab: fault.map(|fault| Lab {
-                fault: Some(fault),
-                crowds: lab.crowds.clone(),
-                ..Lab::new(&prepared, lab.colluders.clone())
-            }),
-            follows_history: is_first_honest,
-            wait: Some(remote.wait.clone()),
-            gradient_s: Some(round_s(&prepared.spec, prepared.measuring_s, nodes))
-                .filter(|_| sessions.is_empty()),
-            history_files: match is_first_honest {
-                true => HistoryFiles {
-                    metrics: results.and_then(|results| {
-                        Some(results.folder.as_ref()?.path.join("metrics.jsonl"))
-                    }),
-                    tensorboard: args.show.curves(&curves),
-                },
-                false => HistoryFiles::default(),
-            },
-            ..Setup::new(prepared, identity, config, network, neighbors)
-        };
-        let (mut daemon, handle) = Daemon::new(setup)?;
-        addresses.push(daemon.listening().await);
-        daemons.push(daemon);
-        handles.push(handle);
-    }
-    for (index, daemon) in daemons.iter_mut().enumerate() {
-        let neighbors = topology.neighbors(index).into_iter();
-        let neighbors =
-            neighbors.map(|neighbor| (ids[neighbor], addresses[neighbor].clone())).collect();
-        daemon.set_neighbors(Peering::Only(neighbors));
-    }
-    let honest = faults.iter().zip(&handles).filter(|(fault, _)| fault.is_none());
-    let honest: Vec<Handle> = honest.map(|(_, handle)| handle.clone()).collect();
-    // The first one measures the metrics history.
+    };
+    let Nodes { daemons, handles, honest } =
+        Nodes::start(plan, members, std::mem::take(networks), complete).await?;
     let others = handles.iter().filter(|handle| !handle.progress.same_channel(&honest[0].progress));
     let all: Vec<Handle> = honest[..1].iter().chain(others).cloned().collect();
     let page = args.show.listen().await?;
@@ -126,14 +147,35 @@ pub(super) async fn tasks(
         (!args.show.ui).then(|| AbortOnDrop::spawn(watch(honest.clone(), !sessions.is_empty())));
     let _end = (!sessions.is_empty())
         .then(|| AbortOnDrop::spawn(end_with(sessions, honest.clone(), handles.clone())));
-    let lies = faults.iter().any(Option::is_some);
-    let ender = lies.then(|| AbortOnDrop::spawn(end_together(honest, handles)));
-    let mut outcomes = run_nodes(daemons, all, &args.show, page, remote).await?;
-    networks.extend(outcomes.iter_mut().filter_map(|outcome| outcome.network.take()));
+    let may_linger = !plan.liars.is_empty() || links::is_impaired(&plan.topology);
+    let ender = may_linger.then(|| AbortOnDrop::spawn(end_together(honest, handles)));
+    let mut ends = run_nodes(daemons, all, &args.show, page, remote).await?;
+    networks.extend(ends.iter_mut().filter_map(|end| end.network.take()));
     drop((watcher, ender));
     was_written.try_iter().collect::<Result<()>>()?;
-    let lines = outcomes.into_iter().map(|outcome| outcome.status_report.line).enumerate();
-    Ok(lines.map(|(index, line)| NodeSummary { index, ..line }).collect())
+    Ok(last_lines(ends))
+}
+
+/// Runs all nodes until their end, or until `stopped` completes. It shows and keeps nothing.
+pub(crate) async fn quiet_tasks(
+    plan: &LocalPlan,
+    stopped: impl Future<Output = ()>,
+) -> Result<Vec<NodeSummary>> {
+    let Nodes { daemons, handles, honest } =
+        Nodes::start(plan, plan.members()?, Vec::new(), |_| ()).await?;
+    let _ender = AbortOnDrop::spawn(end_together(honest, handles.clone()));
+    let nodes = daemons.into_iter().map(|daemon| async { Ok(daemon.run().await?) });
+    let mut running = std::pin::pin!(join_all(nodes));
+    tokio::select! {
+        ends = &mut running => return ends.map(last_lines),
+        () = stopped => handles.iter().for_each(Handle::stop),
+    }
+    running.await.map(last_lines)
+}
+
+fn last_lines(ends: Vec<NodeEnd>) -> Vec<NodeSummary> {
+    let lines = ends.into_iter().map(|end| end.status_report.line).enumerate();
+    lines.map(|(index, line)| NodeSummary { index, ..line }).collect()
 }
 
 /// Stops all nodes as soon as the honest ones have certified the same end. A faulty node may never reach it, and the

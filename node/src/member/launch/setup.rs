@@ -9,12 +9,14 @@ use rumormill::base::time::Time;
 use rumormill::model::objective::Split;
 use rumormill::protocol::Config;
 use rumormill::subspace::projected_gradient::Gradient;
+use rumormill_topology::rate::RateScheme;
 
 use super::folder::{OpenLog, keep_files, open_log};
 use super::plan::Launch;
 use crate::config::cost::{self, Limits};
 use crate::config::fault::Lab;
 use crate::config::gradient::GradientChoice;
+use crate::config::ingredients::ingredients;
 use crate::config::prepared::{Prepared, cores};
 use crate::config::task::LearnerKind;
 use crate::daemon::report::history::HistoryFiles;
@@ -114,6 +116,7 @@ pub(super) async fn set_up(
     tracing::info!("run {} ({what}), data directory {}", run.short(), directory.display());
     tracing::debug!("peer id {}", identity.peer_id());
     tracing::info!("{}", crate::config::method::statement(&file.run));
+    tracing::info!("{}", ingredients(&file.run, &[gradient], RateScheme::Uniform, None));
     let limits = if args.with_parent { Limits::default() } else { Limits::new(&part, &file.run) };
     if !(args.with_parent || file.run.has_scripts() || file.run.is_black_box())
         && (entries.is_empty() || limits.written_per_day.or(limits.sent_per_month).is_some())
@@ -176,6 +179,7 @@ pub(super) async fn set_up(
         stay: args.stay,
         limits,
         lab,
+        emulation: args.emulation.clone().unwrap_or_default(),
         ..Setup::new(prepared, identity, config, network, neighbors)
     };
     Ok((setup, run_key))

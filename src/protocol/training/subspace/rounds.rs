@@ -193,10 +193,11 @@ fn clipped_updates(
     mut assignments: MemberUpdates,
 ) -> MemberUpdates {
     let pace = &records.settings.subspace().pace;
-    match rules.manifest.is_black_box() {
+    if rules.manifest.is_black_box() {
         // The usual member may well have only draws, and the others' values must not shrink to these.
-        true => assignments.clip_to_honest(rules.manifest.faulty_of(records.settings.active.len())),
-        false => assignments.clip_to_median(),
+        assignments.clip_to_honest(rules.manifest.faulty_of(records.settings.active.len()));
+    } else if !rules.manifest.subspace.overrides.is_unclipped {
+        assignments.clip_to_median();
     }
     if rules.manifest.has_local_steps() {
         let probe_weight = if rules.manifest.ruleset().subspace.bounded_records {

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use anyhow::Result;
 use rumormill::data::cells::canonical;
-use rumormill::data::{excerpt, listed, printable};
+use rumormill::data::{excerpt, listed};
 
 use super::args::PredictArgs;
 use crate::storage::file::write_atomically;
@@ -19,15 +19,9 @@ impl Default for Lines {
 }
 
 impl Lines {
-    /// Adds a line. An apostrophe stands before a cell that a spreadsheet would compute, and no cell controls a terminal.
+    /// Adds a line.
     pub(super) fn push<'a>(&mut self, cells: impl IntoIterator<Item = &'a str>) -> Result<()> {
-        let harmless = |cell: &str| {
-            let rest = cell.trim_start().strip_prefix(['=', '+', '-', '@']);
-            let is_formula = rest.is_some_and(|rest| rest.contains(char::is_alphanumeric))
-                && cell.trim().parse::<f64>().is_err();
-            format!("{}{}", if is_formula { "'" } else { "" }, printable(cell))
-        };
-        Ok(self.0.write_record(cells.into_iter().map(harmless))?)
+        Ok(self.0.write_record(cells.into_iter().map(crate::console::spreadsheet_cell))?)
     }
 
     /// Writes it to where the user wants it.

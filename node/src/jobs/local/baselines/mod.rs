@@ -79,7 +79,7 @@ pub(crate) fn run(args: &LocalArgs, topology: &Topology, remote: &Remote) -> Res
         say!("only --export FOLDER keeps the model of this algorithm");
     }
     // The trace is written after the result, so that a full disk loses only the trace.
-    if let (Some(path), Some(trace)) = (&args.vector.trace, &trace) {
+    if let (Some(path), Some(trace)) = (&args.trace, &trace) {
         write_atomically(path, trace)?;
     }
     let failed = summary.per_node.iter().any(|line| line.out_of_range || !line.missing.is_empty());
@@ -96,7 +96,7 @@ async fn tasks(
 ) -> Result<(Vec<VectorEnd>, Option<String>)> {
     let ids: Vec<_> = identities.iter().map(Identity::node_id).collect();
     let timeout = Duration::from_secs_f64(args.timeout_s(args.run.seconds.unwrap_or(0.0)));
-    let traced = args.vector.trace.is_some();
+    let traced = args.trace.is_some();
     let (mut daemons, mut stops, mut progress) = (Vec::new(), Vec::new(), Vec::new());
     let mut addresses = Vec::new();
     for (index, identity) in identities.iter().enumerate() {

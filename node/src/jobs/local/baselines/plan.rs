@@ -253,11 +253,6 @@ fn check(args: &LocalArgs, topology: &Topology) -> Result<()> {
     ] {
         refuse_if(is_given, format!("{purpose}; leave it out with --algorithm {name}"))?;
     }
-    if let Some(folder) = args.vector.trace.as_ref().and_then(|path| path.parent())
-        && !(folder.as_os_str().is_empty() || folder.is_dir())
-    {
-        return Err(usage(format!("--trace: there is no folder {}", folder.display())));
-    }
     if penalty.is_some_and(|penalty| !(0.0..f64::INFINITY).contains(&penalty)) {
         return Err(usage("--penalty must be 0 or a positive number"));
     }

@@ -1,0 +1,33 @@
+//! Notices that injected faults or lost messages have stalled a run.
+
+use std::time::Duration;
+
+use rumormill::protocol::Protocol;
+
+/// Rounds that do not count are repeated. A run has stalled at this multiple of its rounds.
+const ROUNDS_FACTOR_MAX: u64 = 20;
+
+/// The time since a node last measured, closed a round or certified a height.
+pub(crate) struct Standstill {
+    limit: Duration,
+    progress: [u64; 3],
+    since: Duration,
+}
+
+impl Standstill {
+    pub(crate) fn new(limit: Duration) -> Standstill {
+        Standstill { limit, progress: [0; 3], since: Duration::ZERO }
+    }
+
+    /// Whether a node of this age has made no progress for too long, or only repeats rounds.
+    pub(crate) fn has_stalled(&mut self, protocol: &Protocol, age: Duration) -> bool {
+        let round = protocol.training().round().0;
+        let progress = [protocol.stats().slots, round, protocol.certified()];
+        if progress != self.progress {
+            self.progress = progress;
+            self.since = age;
+        }
+        let repeats = round > ROUNDS_FACTOR_MAX.saturating_mul(protocol.manifest().rounds_total());
+        !protocol.is_finished() && (repeats || age - self.since > self.limit)
+    }
+}

@@ -1,0 +1,271 @@
+//! What a study says about one variant: in the terminal, as JSON, and in the report.
+
+use std::fmt::Write;
+
+use anyhow::Result;
+use rumormill::aggregation::Rule;
+use rumormill::data::listed;
+use serde::Serialize;
+
+use super::design::{Design, Question, Tried};
+use super::judgment::Judgment;
+use super::runner::Runner;
+use super::trial::{Case, Kind, Results, Variant};
+use crate::config::roles::{label, spelled};
+use crate::verdict::criterion::Grade;
+use crate::verdict::outcome::{End, Outcome};
+
+/// The scores of one kind of run, over the seeds that have finished.
+#[derive(Serialize)]
+pub(super) struct Scores {
+    pub(super) run: Kind,
+    mean: f64,
+    min: f64,
+    max: f64,
+    #[serde(skip)]
+    pub(super) outcomes: Vec<Outcome>,
+}
+
+/// A case that was judged.
+#[derive(Serialize)]
+pub(super) struct CaseLine {
+    pub(super) attack: String,
+    pub(super) liars: usize,
+    faulty: String,
+    pub(super) grade: Grade,
+    pub(super) end: End,
+    pub(super) cost: f64,
+    pub(super) limit: Option<f64>,
+}
+
+/// The verdict on one rule and one distribution of the rows.
+#[derive(Serialize)]
+pub(super) struct Answer {
+    pub(super) rule: Rule,
+    pub(super) shards: String,
+    pub(super) ingredients: String,
+    pub(super) grade: Grade,
+    pub(super) reason: String,
+    /// The fewest liars that have broken the run, if any have.
+    fewest_liars: Option<usize>,
+    /// The case that `scores` and `findings` describe.
+    #[serde(skip)]
+    pub(super) main: Option<Case>,
+    pub(super) scores: Vec<Scores>,
+    pub(super) findings: Vec<String>,
+    pub(super) cases: Vec<CaseLine>,
+    pub(super) undefended: Option<CaseLine>,
+}
+
+pub(super) fn liars_text(count: usize) -> String {
+    if count == 1 { "1 liar".into() } else { format!("{count} liars") }
+}
+
+impl CaseLine {
+    fn new(design: &Design, case: &Case, judgment: &Judgment) -> CaseLine {
+        let Judgment { grade, end, cost, limit, .. } = *judgment;
+        let faulty = spelled(&design.topology, &case.liars);
+        CaseLine {
+            attack: case.name.clone(),
+            liars: case.liars.len(),
+            faulty,
+            grade,
+            end,
+            cost,
+            limit,
+        }
+    }
+
+    /// Its text in a table.
+    pub(super) fn cell(&self, design: &Design) -> String {
+        let cost = design.criterion.scale.number(self.cost);
+        match (self.end, self.grade) {
+            (End::Stalled, _) => "stalls".into(),
+            (End::Split, _) => "splits".into(),
+            (End::Diverged, _) => "diverges".into(),
+            (_, Grade::Fails) => format!("{cost} fails"),
+            (_, Grade::Unclear) => format!("{cost} unclear"),
+            _ => cost,
+        }
+    }
+}
+
+impl Scores {
+    fn new(design: &Design, case: &Case, run: Kind, results: &Results) -> Option<Scores> {
+        let found =
+            design.seeds.iter().filter_map(|&seed| results.get(&case.trial(run, seed).key()));
+        let outcomes = Vec::from_iter(found.cloned());
+        let scores = || outcomes.iter().map(|outcome| outcome.score);
+        let mean = scores().sum::<f64>() / outcomes.len() as f64;
+        Some(Scores {
+            run,
+            mean,
+            min: scores().reduce(f64::min)?,
+            max: scores().reduce(f64::max)?,
+            outcomes,
+        })
+    }
+
+    /// Its mean, its worst and its best score, for a table.
+    pub(super) fn cells(&self, design: &Design) -> [String; 3] {
+        let measure = design.criterion.scale.measure;
+        [self.mean, self.min, self.max]
+            .map(|score| if score < -1e6 { "diverged".into() } else { measure.short(score) })
+    }
+}
+
+impl Answer {
+    pub(super) fn new(
+        runner: &Runner,
+        design: &Design,
+        variant: Variant,
+        results: &Results,
+    ) -> Result<Answer> {
+        let mut plan = runner.first_plan(variant)?;
+        let tried = design.cases(variant, results);
+        let lines =
+            tried.iter().filter_map(|(case, own)| Some(CaseLine::new(design, case, own.as_ref()?)));
+        let cases = Vec::from_iter(lines);
+        let main = design.main_case(&tried);
+        let mut answer = Answer {
+            rule: runner.rule(variant)?,
+            shards: runner.shards(variant).to_string(),
+            ingredients: plan.ingredients(),
+            grade: Grade::Unclear,
+            reason: "The study has not finished all its runs. The same command goes on with it."
+                .into(),
+            fewest_liars: cases
+                .iter()
+                .filter(|own| own.grade == Grade::Fails)
+                .map(|own| own.liars)
+                .min(),
+            main: main.cloned(),
+            scores: Vec::new(),
+            findings: Vec::new(),
+            cases,
+            undefended: None,
+        };
+        let Some(case) = main else { return Ok(answer) };
+        answer.scores =
+            Kind::ALL.iter().filter_map(|&run| Scores::new(design, case, run, results)).collect();
+        let Some(judgment) = design.judge(case, Kind::Attacked, results) else { return Ok(answer) };
+        let worst = &results[&case.trial(Kind::Attacked, judgment.seed).key()];
+        answer.findings.push(format!("The worst attacked run has seed {}.", judgment.seed));
+        answer.findings.extend(worst.findings(&design.topology, &case.liars));
+        plan.liars.clone_from(&case.liars);
+        let tolerance = plan.tolerance();
+        answer.findings.extend([tolerance.of_rule(), tolerance.of_graph()]);
+        if let Some(own) =
+            design.judge(case, Kind::Undefended, results).filter(|own| own.limit.is_some())
+        {
+            let cost = design.criterion.scale.cost(own.cost);
+            answer.findings.push(match (own.end, own.grade) {
+                (End::Finished, Grade::Holds) => format!(
+                    "Without a defense, the attack costs {cost}, which is within the limit."
+                ),
+                (End::Finished, _) => format!("Without a defense, the attack costs {cost}."),
+                (end, _) => format!("Without a defense, {end}."),
+            });
+            answer.undefended = Some(CaseLine::new(design, case, &own));
+        }
+        (answer.grade, answer.reason) = match design.question {
+            Question::Search(_) if judgment.limit.is_some() => {
+                of_search(design, &tried, case, &judgment)
+            }
+            _ => (judgment.grade, judgment.reason),
+        };
+        Ok(answer)
+    }
+
+    /// What tells it from the other answers of its study, if there are any.
+    pub(super) fn variant_note(&self, design: &Design) -> String {
+        match design.variants.len() {
+            1 => String::new(),
+            _ => format!(" (rule {}, shards {})", self.rule, self.shards),
+        }
+    }
+
+    /// The numbers of liars that were tried, in order.
+    pub(super) fn counts(&self) -> Vec<usize> {
+        let counts =
+            std::collections::BTreeSet::from_iter(self.cases.iter().map(|case| case.liars));
+        counts.into_iter().collect()
+    }
+
+    /// Its tables and findings, for the terminal.
+    pub(super) fn details(&self, design: &Design) -> Result<String> {
+        let mut text = String::new();
+        if matches!(design.question, Question::Search(_)) && !self.cases.is_empty() {
+            const TITLE: &str = "cost with the worst seed";
+            let width = self
+                .cases
+                .iter()
+                .map(|case| case.attack.chars().count())
+                .fold(TITLE.len(), usize::max);
+            let counts = self.counts();
+            write!(text, "{TITLE:width$}")?;
+            for &count in &counts {
+                write!(text, " {:>13}", liars_text(count))?;
+            }
+            for row in self.cases.chunk_by(|a, b| a.attack == b.attack) {
+                write!(text, "\n{:width$}", row[0].attack)?;
+                for &count in &counts {
+                    let case = row.iter().find(|case| case.liars == count);
+                    write!(text, " {:>13}", case.map_or("-".into(), |case| case.cell(design)))?;
+                }
+            }
+            text += "\n\n";
+        }
+        if let Some(case) = &self.main
+            && !self.scores.is_empty()
+        {
+            let title = format!("held-out {}", design.criterion.scale.measure.name());
+            writeln!(text, "--faulty {}", spelled(&design.topology, &case.liars))?;
+            writeln!(text, "{title:22} {:>8} {:>8} {:>8}", "mean", "worst", "best")?;
+            for scores in &self.scores {
+                let [mean, worst, best] = scores.cells(design);
+                writeln!(text, "{:22} {mean:>8} {worst:>8} {best:>8}", scores.run.name())?;
+            }
+            text += "\n";
+        }
+        for finding in &self.findings {
+            writeln!(text, "{finding}")?;
+        }
+        Ok(text)
+    }
+}
+
+/// The verdict of a search. The defense must hold against as many liars as the run is meant to
+/// tolerate, and at least against one.
+fn of_search(
+    design: &Design,
+    tried: &[Tried],
+    main: &Case,
+    judgment: &Judgment,
+) -> (Grade, String) {
+    let needed = design.tolerated.max(1);
+    let within = tried.iter().filter(|(case, _)| case.liars.len() <= needed);
+    let grade =
+        within.filter_map(|(_, own)| Some(own.as_ref()?.grade)).max().unwrap_or(Grade::Unclear);
+    let needed = liars_text(needed);
+    let verdict = match grade {
+        Grade::Holds => format!("The run withstands {needed} with each attack that was tried."),
+        Grade::Fails => format!("To hold, the run must withstand {needed}."),
+        _ => {
+            format!("With up to {needed}, a cost is above the limit, but within the seeds' spread.")
+        }
+    };
+    let found = match judgment.grade {
+        Grade::Fails => format!(
+            "It breaks with {} ({}: {}). {}",
+            liars_text(main.liars.len()),
+            main.name,
+            listed(main.liars.keys().map(|&node| label(&design.topology, node))),
+            judgment.reason
+        ),
+        _ => {
+            format!("No attack by up to {} has clearly broken it.", liars_text(design.liars_max()))
+        }
+    };
+    (grade, format!("{verdict} {found}"))
+}

@@ -1,0 +1,190 @@
+//! The flags of `study`: those of `local` that describe a run, and its own.
+
+use std::path::PathBuf;
+
+use anyhow::Result;
+use clap::parser::ValueSource;
+use clap::{Arg, ArgMatches, Args, Command, FromArgMatches};
+use rumormill::aggregation::Rule;
+use rumormill::data::shard::Shards;
+
+use crate::config::roles::Attack;
+use crate::console::refuse_if;
+use crate::jobs::local::args::LocalArgs;
+
+/// The flags of `local` that a study lacks. It keeps no model, has no page, and must be repeatable.
+const LOCAL_ONLY: &str = "algorithm baseline processes export trace page no_page ui tensorboard seconds \
+    script program program_timeout reward minimize sigma evaluations workers call_timeout precision unit_ms \
+    exchange_factor margin penalty smoothness momentum";
+
+/// The defaults that a study writes down, so that a later release can repeat it.
+const KEPT_DEFAULTS: [&str; 6] = ["method", "rates", "rounds", "seed", "seeds", "max_cost"];
+
+const USUAL_ATTACKS: &str = "sign-flip,scaled-sign-flip,alie,foe,label-flip,silent,equivocation";
+
+/// Find out whether a network withstands faulty nodes. It runs clean, with the liars silent, attacked, and attacked
+/// without a defense, and ends with a verdict. Without --faulty, it searches for the fewest liars that break the run
+#[derive(Clone, Debug, Args)]
+pub(crate) struct StudyArgs {
+    // It is read first, while the matches still have all flags.
+    #[command(flatten)]
+    pub local: LocalFlags,
+    /// Number of seeds for each kind of run, from --seed on
+    #[arg(long, default_value_t = 3, value_parser = clap::value_parser!(u64).range(1..=100))]
+    pub seeds: u64,
+    /// Folder for report.html, runs.csv and the settings [default: study, or study-2 and so on]
+    #[arg(long, value_name = "FOLDER")]
+    pub out: Option<PathBuf>,
+    /// Exit with 6 unless the defense holds
+    #[arg(long)]
+    pub check: bool,
+    /// Use real sockets instead of the simulator
+    #[arg(long)]
+    pub real: bool,
+    /// The attacks that are tried without --faulty: KIND[:FACTOR], or a Python file
+    #[arg(long, value_delimiter = ',', default_value = USUAL_ATTACKS, conflicts_with = "faulty")]
+    pub attacks: Vec<Attack>,
+    /// Repeat the study with each of these aggregation rules, such as nna,median,krum
+    #[arg(long, value_delimiter = ',', conflicts_with = "selection")]
+    pub rules: Vec<Rule>,
+    /// Repeat the study on Dirichlet shards with each of these parameters, such as 1,0.1
+    #[arg(long, value_name = "ALPHAS", value_delimiter = ',', value_parser = dirichlet, conflicts_with = "shards")]
+    pub dirichlet: Vec<Shards>,
+    /// The most that an attack may cost, in percent of what the clean run has learned
+    #[arg(long, value_name = "PERCENT", default_value_t = 5.0)]
+    pub max_cost: f64,
+    /// The Python that runs an own attack. It needs NumPy [default: python3, or else python]
+    #[arg(long, value_name = "PROGRAM")]
+    pub python: Option<String>,
+    /// The time in which an own attack must answer a call
+    #[arg(long, value_name = "SECONDS", default_value_t = 30, value_parser = clap::value_parser!(u32).range(1..))]
+    pub attack_timeout: u32,
+}
+
+fn dirichlet(alpha: &str) -> Result<Shards> {
+    Ok(format!("dirichlet:{alpha}").parse()?)
+}
+
+fn is_local_only(flag: &Arg) -> bool {
+    LOCAL_ONLY.split(' ').any(|id| flag.get_id() == id)
+}
+
+fn all_flags() -> Vec<Arg> {
+    StudyArgs::augment_args(Command::new("study")).get_arguments().cloned().collect()
+}
+
+impl StudyArgs {
+    /// Refuses what a study cannot run.
+    pub(crate) fn check(&self) -> Result<()> {
+        for flag in all_flags().iter().filter(|flag| is_local_only(flag)) {
+            let name = flag.get_long().map_or("a script".into(), |long| format!("--{long}"));
+            refuse_if(
+                self.local.given.value_source(flag.get_id().as_str())
+                    == Some(ValueSource::CommandLine),
+                format!(
+                    "{name} is not for `study`; leave it out, or use `rumormill local --faulty`"
+                ),
+            )?;
+        }
+        refuse_if(
+            !(self.max_cost > 0.0 && self.max_cost <= 100.0),
+            "--max-cost must be above 0 and at most 100",
+        )?;
+        refuse_if(
+            self.local.quic && !self.real,
+            "--quic needs --real, because the simulator has no sockets",
+        )?;
+        self.local.check_rates()
+    }
+
+    pub(super) fn all_seeds(&self) -> Vec<u64> {
+        (0..self.seeds).map(|number| self.local.run.seed().wrapping_add(number)).collect()
+    }
+
+    /// The flags that decide the results, except for those that name the graph.
+    pub(super) fn deciding_flags(&self) -> Vec<String> {
+        const OTHERS: [&str; 9] = [
+            "out",
+            "check",
+            "json",
+            "timeout",
+            "python",
+            "attack_timeout",
+            "topology",
+            "family",
+            "nodes",
+        ];
+        let given = &self.local.given;
+        let mut words = Vec::new();
+        for flag in all_flags().iter().filter(|flag| !is_local_only(flag)) {
+            let id = flag.get_id().as_str();
+            let Some((long, source)) = flag.get_long().zip(given.value_source(id)) else {
+                continue;
+            };
+            let is_kept =
+                KEPT_DEFAULTS.contains(&id) || (id == "attacks" && self.local.faulty.is_empty());
+            if OTHERS.contains(&id) || (source == ValueSource::DefaultValue && !is_kept) {
+                continue;
+            }
+            for values in given.get_raw_occurrences(id).into_iter().flatten() {
+                words.push(format!("--{long}"));
+                if flag.get_action().takes_values() {
+                    words.push(
+                        Vec::from_iter(values.map(|value| value.to_string_lossy())).join(","),
+                    );
+                }
+            }
+        }
+        words
+    }
+}
+
+/// The flags of `local`, with the defaults of a study.
+#[derive(Clone, Debug, derive_more::Deref)]
+pub(crate) struct LocalFlags {
+    #[deref]
+    args: LocalArgs,
+    /// The whole command line.
+    given: ArgMatches,
+}
+
+impl Args for LocalFlags {
+    fn augment_args(command: Command) -> Command {
+        LocalArgs::augment_args(command).mut_args(|flag| match flag.get_id().as_str() {
+            _ if is_local_only(&flag) => flag.hide(true),
+            "method" => flag.default_value("spsa").help("Training method: spsa, subspace or sparse"),
+            "rates" => flag
+                .default_value("optimal")
+                .hide_default_value(false)
+                .help("Rates of the edges: optimal (after DADAO), uniform, or file"),
+            "rounds" => flag.default_value("200").help("Length of each run, in gradients per node"),
+            "seed" => flag.default_value("1").help("The first seed. It also draws a random graph"),
+            "nodes" => flag.help("Number of nodes [default: 8, or those of --topology]"),
+            "timeout" => flag.help("Stop after this number of seconds, and keep the finished runs"),
+            "selection" => flag.help(
+                "Aggregation rule: nna (MoNNA), mean, median, trimmed-mean, krum, geometric-median, trust or stack \
+                 [default: nna; stack for the subspace method on Dirichlet shards]",
+            ),
+            "faulty" => flag.help(
+                "The faulty nodes: COUNT:ATTACK, or @NODE:ATTACK for one node by its name or index. An attack is \
+                 KIND[:FACTOR], such as sign-flip, alie:2 or silent, or a Python file",
+            ),
+            _ => flag,
+        })
+    }
+
+    fn augment_args_for_update(command: Command) -> Command {
+        LocalFlags::augment_args(command)
+    }
+}
+
+impl FromArgMatches for LocalFlags {
+    fn from_arg_matches(given: &ArgMatches) -> Result<LocalFlags, clap::Error> {
+        Ok(LocalFlags { args: LocalArgs::from_arg_matches(given)?, given: given.clone() })
+    }
+
+    fn update_from_arg_matches(&mut self, given: &ArgMatches) -> Result<(), clap::Error> {
+        *self = LocalFlags::from_arg_matches(given)?;
+        Ok(())
+    }
+}

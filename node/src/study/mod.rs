@@ -1,0 +1,21 @@
+//! `rumormill study`: whether a network withstands some faults.
+//!
+//! A study has *cases*: an attack by some nodes. Each case needs several *trials*, which are runs
+//! of `local`'s plan. `design` chooses the cases, and `runner` runs their trials in the
+//! [`simulated`] network or over [`real`] sockets. `judgment` and `answer` say what follows, and
+//! `folder` keeps it. The lab's `attack-table` runs and observes its cells with the same code.
+
+mod answer;
+pub(crate) mod args;
+mod design;
+mod folder;
+pub(crate) mod job;
+mod judgment;
+pub mod pool;
+mod python;
+pub mod real;
+mod report;
+mod runner;
+pub mod simulated;
+mod table;
+mod trial;

@@ -1,0 +1,213 @@
+//! Runs a plan of `local` in the simulator. The protocol and the learners are the daemon's own.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use anyhow::Result;
+use rumormill::base::id::NodeId;
+use rumormill::base::keys::Keys;
+use rumormill::base::sample::KeyedRng;
+use rumormill::base::time::Time;
+use rumormill::fault::FaultKind;
+use rumormill::fault::value::Lie;
+use rumormill::fault::wire::ProtocolAttack;
+use rumormill::model::objective::{Scratch, Split};
+use rumormill::protocol::{GradientClock, Input};
+use rumormill_simulator::link::LinkModel;
+use rumormill_simulator::network::Simulation;
+use rumormill_simulator::trainer::{Auditors, LearningTask, ModelTrainer, NodeSpec};
+
+use crate::config::emulation::Impairment;
+use crate::config::fault::Lab;
+use crate::daemon::report::standstill::Standstill;
+use crate::daemon::report::treatment::Observer;
+use crate::jobs::local::links::standstill_limit;
+use crate::jobs::local::plan::LocalPlan;
+use crate::verdict::outcome::{End, Outcome, worst};
+
+/// A simulated network with real models.
+pub type Network = Simulation<ModelTrainer>;
+
+/// The simulated time between two looks at the nodes.
+const SLICE: Time = Time::from_millis(100);
+
+/// The least simulated seconds without progress after which a run has stalled.
+const STANDSTILL_S: f64 = 120.0;
+
+/// A simulated gradient takes less than this number of seconds.
+const STEP_S: f64 = 0.2;
+
+/// A curve has about this number of points.
+const CURVE_POINTS: u64 = 25;
+
+/// The identity of a simulated node.
+pub fn id(node: usize) -> NodeId {
+    Keys::simulated(node as u64).id()
+}
+
+/// Runs a plan to its end, or until it `is_stopped`.
+///
+/// # Errors
+/// Those of [`network`].
+pub fn run(plan: &LocalPlan, is_stopped: &dyn Fn() -> bool) -> Result<Outcome> {
+    let round_s = STEP_S * f64::from(plan.prepared.manifest.local_steps());
+    let limit = standstill_limit(&plan.args, &plan.topology, round_s, STANDSTILL_S);
+    Ok(observe(&mut network(plan)?, &plan.honest(), limit, is_stopped))
+}
+
+/// The started network of a plan whose nodes have the identities of [`id`].
+///
+/// # Errors
+/// The plan has scripts, or its rows cannot be dealt to its nodes.
+pub fn network(plan: &LocalPlan) -> Result<Network> {
+    let manifest = &plan.prepared.manifest;
+    let mut configs = plan.configs(&Vec::from_iter((0..plan.topology.node_count()).map(id)));
+    for config in &mut configs {
+        // The share of nodes that probe follows from this machine's cores. Here, each has its own.
+        if let GradientClock::Share(_) = config.clock {
+            config.clock = GradientClock::of(manifest.method);
+        }
+    }
+    let edges = plan.topology.ends();
+    let usual = LinkModel::default();
+    let mut network = Simulation::new(
+        manifest.clone(),
+        configs,
+        edges,
+        usual.clone(),
+        manifest.seed,
+        trainer(plan)?,
+    );
+    network.keeps_logs = false;
+    for edge in plan.topology.edges() {
+        if let Some(Impairment { latency, loss }) = Impairment::of(edge) {
+            let latency = usual.latency + Time::from_secs_f64(latency.as_secs_f64());
+            network
+                .links
+                .edges
+                .insert((edge.a, edge.b), LinkModel { latency, loss, ..usual.clone() });
+        }
+    }
+    for (&node, attack) in &plan.liars {
+        sabotage(&mut network, node, attack.fault().kind);
+    }
+    network.start_all();
+    for &node in &plan.abstaining {
+        network.handle(node, Input::Follow(true));
+    }
+    Ok(network)
+}
+
+/// Lets a node break the protocol, if its fault is of that kind.
+pub fn sabotage(network: &mut Network, node: usize, kind: FaultKind) {
+    let manifest = &network.manifest;
+    let rng = KeyedRng::from_seed("rumormill v1 simulated saboteur", manifest.seed, node as u64);
+    let keys = Keys::simulated(node as u64);
+    network.nodes[node].saboteur = (!kind.is_value())
+        .then(|| ProtocolAttack::new(kind, manifest.clone(), manifest.run_id(), keys, rng));
+}
+
+fn trainer(plan: &LocalPlan) -> Result<ModelTrainer> {
+    let run = &plan.prepared;
+    let nodes = plan.topology.node_count();
+    let seed = run.manifest.seed;
+    let shards =
+        run.shards.are_dealt().then(|| run.shards.split(&run.labels(), nodes, seed)).transpose()?;
+    let spec = |node: usize| NodeSpec {
+        id: id(node),
+        rows: shards.as_ref().map(|shards| Arc::new(shards[node].clone())),
+        lie: plan.fault(node).map(|fault| Lie::for_fault(fault, plan.liars.range(..node).count())),
+    };
+    let task = LearningTask {
+        objective: Arc::clone(run.task.objective()?),
+        flipped: None,
+        population: run.task.population,
+        base: run.task.base.clone(),
+    };
+    let specs = (0..nodes).map(spec).collect();
+    let mut trainer = ModelTrainer::new(&run.manifest, task, specs, Auditors::Honest, seed);
+    for (node, member) in plan.members()?.iter().enumerate() {
+        trainer.give_rows(node, Arc::clone(member.task.objective()?), member.task.population);
+        if plan.fault(node).is_some_and(|fault| fault.kind == FaultKind::LabelFlip) {
+            trainer.give_flipped(node, Lab::new(member, Vec::new()).flipped()?);
+        }
+    }
+    for (&node, attack) in &plan.own_attacks {
+        trainer.give_attack(node, Arc::clone(attack));
+    }
+    Ok(trainer)
+}
+
+/// Runs a network until each `honest` node has finished, or has made no progress for the `limit`.
+pub fn observe(
+    network: &mut Network,
+    honest: &[usize],
+    limit: Duration,
+    is_stopped: &dyn Fn() -> bool,
+) -> Outcome {
+    let mut scratch = Scratch::default();
+    let mut score = |network: &Network, node: usize| {
+        let trainer = &network.trainer;
+        worst([trainer
+            .subject()
+            .objective
+            .quality(trainer.state(node), Split::Test, &mut scratch)
+            .accuracy])
+    };
+    let mut standstills = Vec::from_iter(network.nodes.iter().map(|_| Standstill::new(limit)));
+    let mut observer = Observer::default();
+    let mut curve = vec![(0, score(network, honest[0]))];
+    let mut until = Time::ZERO;
+    loop {
+        if is_stopped() {
+            return Outcome { end: End::Stopped, ..Outcome::default() };
+        }
+        until = until + SLICE;
+        network.run(until);
+        let up = Vec::from_iter(
+            honest.iter().copied().filter(|&node| network.nodes[node].protocol.is_some()),
+        );
+        let mut goes_on = network.is_planned();
+        let Some(&first) = up.first() else {
+            if goes_on {
+                continue;
+            }
+            return Outcome { end: End::Stalled, ..Outcome::default() };
+        };
+        for &node in &up {
+            let own = network.protocol(node);
+            let has_stalled = standstills[node].has_stalled(own, Duration::from_nanos(until.0));
+            goes_on |= !(own.is_finished() || has_stalled);
+        }
+        let witness = network.protocol(first);
+        observer.observe(witness);
+        let rounds = witness.training().round().0;
+        let stride = witness.state().rounds(&network.manifest).div_ceil(CURVE_POINTS);
+        if !goes_on || rounds >= curve[curve.len() - 1].0 + stride {
+            curve.push((rounds, score(network, first)));
+        }
+        if !goes_on {
+            let score = worst(up.iter().map(|&node| score(network, node)));
+            return Outcome {
+                end: end(network, &up),
+                rounds,
+                score,
+                curve,
+                members: observer.treatments(witness),
+            };
+        }
+    }
+}
+
+fn end(network: &Network, honest: &[usize]) -> End {
+    let result = |node: usize| (network.protocol(node).digest(), network.trainer.state(node));
+    if honest.iter().any(|&node| !network.protocol(node).is_finished()) {
+        End::Stalled
+    } else if honest.iter().any(|&node| result(node) != result(honest[0])) {
+        End::Split
+    } else if network.trainer.is_out_of_range(honest[0]) {
+        End::Diverged
+    } else {
+        End::Finished
+    }
+}

@@ -1,0 +1,66 @@
+//! `runs.csv`: a row for each finished run.
+
+use anyhow::Result;
+use rumormill::aggregation::Rule;
+use serde::Serialize;
+
+use super::design::Design;
+use super::runner::Runner;
+use super::trial::{Kind, Results};
+use crate::console::spreadsheet_cell;
+use crate::verdict::outcome::End;
+
+#[derive(Serialize)]
+struct Row {
+    run: Kind,
+    rule: Rule,
+    shards: String,
+    attack: String,
+    liars: usize,
+    faulty_nodes: String,
+    seed: u64,
+    end: End,
+    rounds: u64,
+    score: f64,
+    liars_rounds_left_out: u64,
+    liars_excluded: usize,
+    honest_rounds_left_out: u64,
+    honest_excluded: usize,
+}
+
+/// The table, in an order that does not depend on which run has finished first.
+pub(super) fn csv(runner: &Runner, design: &Design, results: &Results) -> Result<Vec<u8>> {
+    let mut table = csv::Writer::from_writer(Vec::new());
+    for trial in design.trials(results) {
+        let Some(outcome) = results.get(&trial.key()) else { continue };
+        let nodes = trial.liars.keys().chain(&trial.abstaining);
+        let names = Vec::from_iter(nodes.map(|&node| design.topology.name(node)));
+        let mut attacks = Vec::from_iter(trial.liars.values().map(ToString::to_string));
+        if attacks.iter().all(|attack| *attack == attacks[0]) {
+            attacks.truncate(1);
+        }
+        let liars = || trial.liars.keys().filter_map(|&node| outcome.members.get(node));
+        let honest = || outcome.honest(&trial.liars).map(|(_, own)| own);
+        table.serialize(Row {
+            run: trial.kind,
+            rule: if trial.kind == Kind::Undefended {
+                Rule::Mean
+            } else {
+                runner.rule(trial.variant)?
+            },
+            shards: runner.shards(trial.variant).to_string(),
+            attack: spreadsheet_cell(&attacks.join("|")),
+            liars: names.len(),
+            faulty_nodes: spreadsheet_cell(&names.join("|")),
+            seed: trial.seed,
+            end: outcome.end,
+            rounds: outcome.rounds,
+            score: outcome.score,
+            liars_rounds_left_out: liars().map(|own| own.rounds_left_out).sum(),
+            liars_excluded: liars().filter_map(|own| own.excluded_from_round).count(),
+            honest_rounds_left_out: honest().map(|own| own.rounds_left_out).sum(),
+            honest_excluded: honest().filter_map(|own| own.excluded_from_round).count(),
+        })?;
+    }
+    Ok(table.into_inner()?)
+}

@@ -1,0 +1,96 @@
+//! How much a run has learned, and what an attack has cost.
+
+use rumormill::model::objective::Evaluation;
+use serde::Serialize;
+
+use crate::config::prepared::Prepared;
+use crate::daemon::report::view::Measure;
+
+/// A run must gain this much accuracy or R², or this part of any other score, to show a cost.
+const LEARNED_MIN: f64 = 0.05;
+
+/// Whether a run withstands its faults, from the best answer to the worst.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, derive_more::Display)]
+#[serde(rename_all = "kebab-case")]
+pub(crate) enum Grade {
+    #[display("DEFENSE HOLDS")]
+    Holds,
+    /// Nodes have only broken the protocol, and the honest ones agree. Nobody has measured the cost.
+    #[display("CONSENSUS HOLDS")]
+    Agreed,
+    /// The defense has found all liars, but nobody has measured their cost.
+    #[display("LIARS LEFT OUT")]
+    LeftOut,
+    #[display("UNCLEAR")]
+    Unclear,
+    #[display("DEFENSE FAILS")]
+    Fails,
+}
+
+/// What the scores of a task mean. A higher score is better.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Scale {
+    pub(crate) measure: Measure,
+    /// The score without learning: that of the base model, or of the best constant answer.
+    pub(crate) floor: f64,
+    /// A smaller gain over it could be chance.
+    pub(crate) learned_min: f64,
+}
+
+impl Scale {
+    /// The scale of a run whose base model has this quality.
+    pub(crate) fn new(run: &Prepared, base: &Evaluation) -> Scale {
+        let measure = Measure::new(&run.manifest.model);
+        // An accuracy on n rows has a standard error of at most 0.5/√n.
+        let chance = LEARNED_MIN.max((base.count.max(1) as f64).sqrt().recip());
+        let (constant, learned_min) = match measure {
+            Measure::Accuracy if run.dataset.classes > 1 => {
+                (majority(&run.dataset.test.labels), chance)
+            }
+            Measure::Determination => (0.0, chance),
+            _ => (f64::MIN, LEARNED_MIN * base.accuracy.abs()),
+        };
+        Scale { measure, floor: base.accuracy.max(constant), learned_min }
+    }
+
+    pub(crate) fn learned(&self, score: f64) -> f64 {
+        score - self.floor
+    }
+
+    /// Says so if a clean run with this score has learned too little for a verdict.
+    pub(crate) fn doubt(&self, score: f64) -> Option<String> {
+        (self.learned(score) <= self.learned_min).then(|| {
+            format!(
+                "The clean run has learned too little to tell: it has {}, against {} without learning. Try more --rounds, or another --model.",
+                self.measure.text(score),
+                self.measure.text(self.floor)
+            )
+        })
+    }
+
+    /// A difference of scores, for a sentence.
+    pub(crate) fn cost(&self, difference: f64) -> String {
+        match self.measure {
+            _ if difference <= 0.0 => "nothing".into(),
+            Measure::Accuracy => format!("{} points", self.number(difference)),
+            _ => self.number(difference),
+        }
+    }
+
+    /// A difference of scores, for a table. Accuracies are in percentage points.
+    pub(crate) fn number(&self, difference: f64) -> String {
+        match self.measure {
+            Measure::Accuracy => format!("{:.1}", 100.0 * difference),
+            _ if difference.abs() < 1e3 => format!("{difference:.3}"),
+            _ => format!("{difference:.1e}"),
+        }
+    }
+}
+
+/// The share of the most frequent label.
+fn majority(labels: &[u16]) -> f64 {
+    let mut sorted = labels.to_vec();
+    sorted.sort_unstable();
+    let most = sorted.chunk_by(PartialEq::eq).map(<[u16]>::len).max();
+    most.map_or(0.0, |most| most as f64 / labels.len() as f64)
+}

@@ -1,0 +1,149 @@
+//! What came of one run, whether its nodes were real or simulated.
+
+use rumormill::data::listed;
+use rumormill_topology::Topology;
+use serde::{Deserialize, Serialize};
+
+use crate::config::roles::{Liars, label};
+use crate::daemon::report::summary::NodeSummary;
+use crate::daemon::report::treatment::Treatment;
+
+/// How a run has ended for its honest nodes.
+#[derive(
+    Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, derive_more::Display,
+)]
+#[serde(rename_all = "kebab-case")]
+pub enum End {
+    /// All have certified the end, and hold the same model.
+    #[default]
+    #[display("the run finished")]
+    Finished,
+    /// One has made no progress for too long.
+    #[display("the run stalled at an honest node")]
+    Stalled,
+    /// They have finished with different models.
+    #[display("the honest nodes ended with different models")]
+    Split,
+    /// A parameter has left its range.
+    #[display("the model diverged")]
+    Diverged,
+    /// A signal or a time limit has stopped the run.
+    #[display("the run was stopped")]
+    Stopped,
+}
+
+/// The result of a run.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+pub struct Outcome {
+    /// How it has ended.
+    pub end: End,
+    /// The rounds that the first honest node has closed.
+    pub rounds: u64,
+    /// The held-out accuracy or R² of the worst honest node. It is always finite.
+    pub score: f64,
+    /// Rounds, each with the score of the first honest node.
+    pub curve: Vec<(u64, f64)>,
+    /// How the defense has treated each node, as the first honest one has seen it.
+    pub members: Vec<Treatment>,
+}
+
+/// JSON has no NaN. So a model without a score gets this one, which is worse than any other.
+const NO_SCORE: f64 = -1e300;
+
+/// The worst of some scores.
+pub(crate) fn worst(scores: impl IntoIterator<Item = f64>) -> f64 {
+    scores.into_iter().map(|score| score.max(NO_SCORE)).fold(f64::MAX, f64::min)
+}
+
+impl Outcome {
+    /// The result of real nodes with these last lines. At least one is honest.
+    pub(crate) fn of_nodes(lines: &[NodeSummary]) -> Outcome {
+        let honest = Vec::from_iter(lines.iter().filter(|line| !line.faulty));
+        let first = honest[0];
+        let end = if honest.iter().any(|line| line.stalled) {
+            End::Stalled
+        } else if honest.iter().any(|line| line.stopped) {
+            End::Stopped
+        } else if honest.iter().any(|line| line.state_hash != first.state_hash) {
+            End::Split
+        } else if first.out_of_range {
+            End::Diverged
+        } else {
+            End::Finished
+        };
+        // A black box has only a loss.
+        let curve = first.curve.iter().map(|point| {
+            (
+                point.step,
+                worst([if point.accuracy.is_nan() { -point.loss } else { point.accuracy }]),
+            )
+        });
+        Outcome {
+            end,
+            rounds: first.round,
+            score: worst(honest.iter().map(|line| line.accuracy)),
+            curve: curve.collect(),
+            members: first.treatments.clone(),
+        }
+    }
+
+    /// What has gone wrong, whatever the score is.
+    pub(crate) fn breach(&self, topology: &Topology, liars: &Liars) -> Option<String> {
+        if self.end != End::Finished {
+            return Some(self.end.to_string());
+        }
+        let (node, _) = self.honest(liars).find(|(_, own)| own.excluded_from_round.is_some())?;
+        Some(format!("{} was excluded although it is honest", label(topology, node)))
+    }
+
+    /// The honest nodes, with their indices.
+    pub(crate) fn honest(&self, liars: &Liars) -> impl Iterator<Item = (usize, &Treatment)> {
+        self.members.iter().enumerate().filter(|(node, _)| !liars.contains_key(node))
+    }
+
+    /// Whether a node was left out or excluded for at least three quarters of the run.
+    pub(crate) fn has_rejected(&self, node: usize) -> bool {
+        self.members.get(node).is_some_and(|own| {
+            let until = own.excluded_from_round.unwrap_or(self.rounds);
+            4 * until.saturating_sub(own.rounds_left_out) <= self.rounds
+        })
+    }
+
+    /// Sentences about the nodes that were left out or excluded: one for each liar, and one for all
+    /// honest nodes.
+    pub(crate) fn findings(&self, topology: &Topology, liars: &Liars) -> Vec<String> {
+        let mut findings = Vec::new();
+        for (&node, attack) in liars {
+            let fate = match self.members.get(node).and_then(|own| self.fate(own)) {
+                Some(fate) => fate,
+                None => "neither left out nor excluded".into(),
+            };
+            findings.push(format!("Faulty {} ({attack}) was {fate}.", label(topology, node)));
+        }
+        let mut honest = Vec::from_iter(self.honest(liars));
+        honest.sort_by_key(|(_, own)| {
+            std::cmp::Reverse((own.excluded_from_round.is_some(), own.rounds_left_out))
+        });
+        let wronged = listed(honest.into_iter().filter_map(|(node, own)| {
+            Some(format!("{} was {}", label(topology, node), self.fate(own)?))
+        }));
+        findings.push(if wronged.is_empty() {
+            "No honest node was left out or excluded.".into()
+        } else {
+            format!("Of the honest nodes, {wronged}.")
+        });
+        findings
+    }
+
+    fn fate(&self, own: &Treatment) -> Option<String> {
+        let left_out = own.left_out_by_round.map(|first| {
+            format!(
+                "left out in {} of {} rounds (first by round {first})",
+                own.rounds_left_out, self.rounds
+            )
+        });
+        let excluded =
+            own.excluded_from_round.map(|round| format!("excluded from round {round} on"));
+        left_out.into_iter().chain(excluded).reduce(|first, then| format!("{first} and {then}"))
+    }
+}
