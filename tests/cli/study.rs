@@ -35,9 +35,9 @@ fn the_defense_holds_where_the_mean_fails_and_the_kept_command_repeats_the_study
     let command = command.trim().strip_prefix("rumormill ").unwrap();
     home.run(command, 0);
     assert_eq!(read(&home, "study/runs.csv"), table);
-    let undefended = format!("{command} --selection mean --check");
-    assert!(home.run(&format!("{undefended} --out first"), 2).stderr.contains("another study"));
-    let failed = home.run(&undefended, 6).stdout;
+    let outnumbered = format!("{command} --faulty 2:largest-opposing --check");
+    assert!(home.run(&format!("{outnumbered} --out first"), 2).stderr.contains("another study"));
+    let failed = home.run(&outnumbered, 6).stdout;
     assert!(failed.lines().last().unwrap().starts_with("DEFENSE FAILS"), "{failed}");
     assert_eq!(read(&home, "study/runs.csv"), table);
 }

@@ -78,7 +78,7 @@ impl Tolerance {
     pub(crate) fn of_rule(&self) -> String {
         let defense = match self.defense.as_str() {
             _ if self.breaking == self.faulty => "consensus",
-            "" => "a run without a defense",
+            "" => "the mean",
             defense => defense,
         };
         format!(
