@@ -208,6 +208,7 @@ pub enum Request {
     /// Where other members are. Only for runs of version 20.
     Addresses,
     /// The [summary](crate::data::summary::Summary) of a founder's rows, as JSON, for a creator that is [`Response::Gathering`].
+    /// In a run of scripts, it is a summary of a member's input features, for its neighbors.
     Summary(String),
     /// This node cannot join. The receiver tells its user.
     Unfit(Misfit),

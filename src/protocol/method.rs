@@ -69,7 +69,6 @@ pub(super) struct View<'a> {
     pub(super) round: Round,
     pub(super) stalled: Option<&'a str>,
     pub(super) awaited_fits: Option<bool>,
-    pub(super) orthogonalized: u64,
     pub(super) stats: &'a Stats,
 }
 

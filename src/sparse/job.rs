@@ -141,8 +141,6 @@ pub struct LoopReport {
     pub node_s: f64,
     /// How long the loop itself has copied weights, in seconds.
     pub copying_s: f64,
-    /// The number of parameters with orthogonalized steps.
-    pub orthogonalized: u64,
     /// A hash of a minibatch, by which members notice that they train on the same ones. Zero if it is not known.
     pub minibatch: u32,
     /// A hash of the seeds with which its script has begun. Zero if it is not known.

@@ -1,7 +1,7 @@
-"""Plain scripts of eight kinds, for `worth.py`: python kinds.py KIND DATA
+"""Plain scripts of several kinds, for `worth.py` and `tuned.py`: python kinds.py KIND DATA
 
-DATA has the folders tinyshakespeare, fashion-mnist, cifar10-jpeg-subset and agnews. Each script ends with a held-out
-figure, of which less is better.
+DATA has the folders tinyshakespeare, fashion-mnist, cifar10-jpeg-subset, agnews and libsvm. Each script ends with a
+held-out figure, of which less is better.
 """
 
 import argparse
@@ -16,7 +16,7 @@ from typing import Any, NamedTuple
 import numpy as np
 import torch
 from torch import Tensor, nn
-from torch.nn.functional import avg_pool2d, binary_cross_entropy_with_logits, cross_entropy
+from torch.nn.functional import avg_pool2d, binary_cross_entropy_with_logits, cross_entropy, mse_loss
 
 EXAMPLE = Path(__file__).parents[3] / "node/python/examples/gpt.py"
 MINILM = "sentence-transformers/all-MiniLM-L6-v2"
@@ -208,8 +208,48 @@ def ppo() -> Task:
     return Task(model, [adamw(model.parameters(), 2e-3)], losses().__next__, lambda: play(2000, 0)[3].sum(0).mean())
 
 
+def table(x: Tensor, y: Tensor, rows: int) -> Task:
+    """An MLP learns the first rows of a table."""
+
+    def loss(some: Tensor | slice) -> Tensor:
+        return (mse_loss if y.is_floating_point() else cross_entropy)(model(x[some]), y[some])
+
+    outputs = 1 if y.is_floating_point() else int(y.max()) + 1
+    model = nn.Sequential(nn.Linear(x.shape[1], 64), nn.ReLU(), nn.Linear(64, 64), nn.ReLU(), nn.Linear(64, outputs))
+    optimizer = adamw(model.parameters(), 1e-3, 0)
+    return Task(model, [optimizer], lambda: loss(draw(rows, 32)), lambda: loss(slice(rows, None)))
+
+
+def noisy(rows: int = 600) -> Task:
+    """A regression with noisy targets, whose signal lies in one direction."""
+    x = torch.randn(rows + 5000, 48)
+    return table(x, 1.5 * (x @ torch.randn(48, 1) / 7).tanh() + 0.5 * torch.randn(len(x), 1), rows)
+
+
+def stream() -> Task:
+    """The same with more rows than a run sees."""
+    return noisy(100_000)
+
+
+def few() -> Task:
+    """Four classes that overlap, with 500 rows."""
+    y = torch.randint(4, (5500,))
+    return table(0.25 * torch.randn(4, 64)[y] + torch.randn(len(y), 64), y, 500)
+
+
+def adult() -> Task:
+    lines = [line.split() for line in gzip.decompress((args.data / "libsvm/a9a.gz").read_bytes()).splitlines()[:7000]]
+    x = torch.zeros(len(lines), 124)
+    for row, line in enumerate(lines):
+        x[row, [int(cell.partition(b":")[0]) for cell in line[1:]]] = 1
+    return table(x, torch.tensor([int(float(line[0]) > 0) for line in lines]), 2000)
+
+
+KINDS = gpt, code, muon, resnet, shards, vae, tune, lora, ppo, noisy, stream, few, adult
+
 parser = argparse.ArgumentParser()
-parser.add_argument("kind", choices=["gpt", "code", "muon", "resnet", "shards", "vae", "tune", "lora", "ppo"])
+parser.add_argument("kind", choices=[kind.__name__ for kind in KINDS])
+parser.add_argument("--rate", type=float, help="instead of the kind's learning rate")
 parser.add_argument("data", type=Path)
 for flag, default in {"steps": 600, "seed": 1, "step-s": 0.0, "member": 0, "members": 1, "batches": 1}.items():
     parser.add_argument(f"--{flag}", type=type(default), default=default)
@@ -219,6 +259,8 @@ torch.set_num_threads(1)
 torch.set_flush_denormal(True)
 torch.manual_seed(args.seed)
 task: Task = globals()[args.kind]()
+for group in (group for own in task.optimizers for group in own.param_groups):
+    group["lr"] = args.rate or group["lr"]
 schedules = [
     torch.optim.lr_scheduler.LambdaLR(own, lambda step: min(20 * (step + 1) / args.steps, 1, 2 - 2 * step / args.steps))
     for own in task.optimizers
@@ -242,4 +284,4 @@ if args.member == 0:
     torch.manual_seed(0)
     task.model.eval()
     with torch.no_grad():
-        print(f"held-out {task.held_out():.4f}")
+        print(f"held-out loss {task.held_out():.4f}")

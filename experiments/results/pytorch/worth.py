@@ -1,7 +1,8 @@
 """Runs the scripts of `kinds.py`, alone and as members: python worth.py PROGRAM DATA RUN ...
 
-A run is KIND,MEMBERS,RULE,LENGTH,BATCHES,SEED. No members means the script alone. RULE is `on` or `off`, for
-orthogonalizing. LENGTH multiplies the kind's steps, and BATCHES its minibatch. Each run prints a line of `worth.csv`.
+A run is KIND,MEMBERS,RULE,LENGTH,BATCHES,SEED. No members means the script alone. RULE is `on` for steps that are
+always orthogonalized, `off` for none, or `default`. LENGTH multiplies the kind's steps, and BATCHES its minibatch. Each
+run prints a line of `worth.csv`.
 """
 
 import argparse
@@ -26,6 +27,7 @@ PACES = {
     "lora": (100, 0.8, 16),
     "ppo": (480, 0.05, 20),
 }
+RULES = {"on": ["--orthogonalize"], "off": ["--no-orthogonalize"], "default": []}
 
 parser = argparse.ArgumentParser(description=__doc__)
 parser.add_argument("program")
@@ -46,24 +48,21 @@ def measure(run: str) -> None:
     if count:
         # Many members share few cores.
         script += [f"--step-s={step_s * max(1, count / 4)}", f"--members={count}"]
-        said = together(
-            count, [f"--seed={seed}", *["--no-orthogonalize"] * (rule == "off")], args.uplink or uplink, script
-        )
+        said = together(count, [f"--seed={seed}"], RULES[rule], args.uplink or uplink, script)
     else:
         said = subprocess.run(script, stdout=PIPE, stderr=subprocess.STDOUT, text=True).stdout
     if args.logs:
         (args.logs / run).write_text(said)
-    estimates = [own or "?" for own in re.findall(r"need about ([\d.]+) times|cannot know", said)]
-    print(run, "".join(re.findall(r"held-out ([\d.]+)", said)[-1:]), " ".join(estimates), sep=",", flush=True)
+    print(run, "".join(re.findall(r"^held-out loss ([\d.]+)", said, re.MULTILINE)[-1:]), sep=",", flush=True)
 
 
-def together(count: int, flags: list[str], uplink: int, script: list[str]) -> str:
+def together(count: int, flags: list[str], rule: list[str], uplink: int, script: list[str]) -> str:
     """What the first member and its node say."""
 
     def own(member: int, *command: str) -> list[str]:
         node = ["--no-page", "--no-mdns", "--listen=127.0.0.1:0", f"--data-dir={folder}/{member}"]
         program = ["env", f"XDG_DATA_HOME={folder}", args.program, *command]
-        return [*program, *node, f"--up-limit={uplink}kB/s", "--", "nice", *script, f"--member={member}"]
+        return [*program, *node, *rule, f"--up-limit={uplink}kB/s", "--", "nice", *script, f"--member={member}"]
 
     with tempfile.TemporaryDirectory() as folder, open(f"{folder}/log", "w+") as log:
         share = ["share", f"--run={folder}/run.toml", f"--members={count}", "--no-stay", *flags, *args.flags.split()]

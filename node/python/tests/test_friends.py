@@ -131,7 +131,6 @@ def test_of_two_the_one_with_shuffled_labels_is_left_out_whoever_it_is(person, c
     for said in pair(person, 300, *({"SHUFFLED": str(int(name == culprit))} for name in ("Anna", "Ben"))):
         assert re.findall(r"warning: .*?(Anna|Ben) is left out in", said) == [culprit], said
         assert f"the updates of {culprit} fit the others' again" not in said, said
-        assert "estimate:" not in said.partition("is left out since")[2], said
         assert float(re.findall(r"accuracy (\S+)", said)[0]) > 0.9, said
 
 

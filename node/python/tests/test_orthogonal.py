@@ -1,9 +1,11 @@
-"""Members orthogonalize the sums of their steps where that is cheap, and change nothing else."""
+"""Members orthogonalize their steps where that is cheap and their rows are fresh, and change nothing else."""
 
 import copy
 import math
 import re
 import sys
+from collections import OrderedDict
+from types import SimpleNamespace
 
 import pytest
 import torch
@@ -14,6 +16,7 @@ from rumormill._group import Group
 from rumormill._orthogonal import Orthogonalizer, hidden_matrices
 from rumormill._weights import Weights, optimized
 from torch import nn
+from torch.utils.data import DataLoader
 
 
 class Loop:
@@ -25,7 +28,8 @@ class Loop:
         self.plain = copy.deepcopy(self.model)
         self.optimizers = [make(own.parameters(), 0.01, **keys) for own in (self.model, self.plain)]
         self.rule = Orthogonalizer(Weights({"": self.model}, self.optimizers[:1]), Group())
-        self.rule.is_wanted, self.mask, self.noise = True, torch.ones(32, 48), 1
+        self.rule.is_wanted = self.rule.is_forced = True
+        self.mask, self.noise = torch.ones(32, 48), 1
 
     def take(self, steps, between=lambda model: None):
         for _ in range(steps):
@@ -105,7 +109,7 @@ def test_the_steps_of_muon_stay(ample_time):
 
 
 def test_a_full_device_gets_no_sums(ample_time, monkeypatch, capsys):
-    monkeypatch.setattr(_orthogonal, "free_bytes", lambda device: 100_000)
+    monkeypatch.setattr(_device, "free_bytes", lambda device: 100_000)
     assert not Loop().take(20).changed() and "too little free memory" in capsys.readouterr().err
 
 
@@ -125,13 +129,86 @@ def test_the_number_of_steps_follows_from_the_cost(cost, corrections, monkeypatc
     assert ("more than 5 % of its time" in capsys.readouterr().err) == (corrections == 1)
 
 
-def test_a_gpu_is_waited_for_only_in_the_first_two_timings(monkeypatch):
-    times, stopwatch = iter([0, 9, 10, 12]), _device.Stopwatch()
+def test_a_gpu_is_waited_for_only_twice_and_no_single_slow_timing_counts(monkeypatch):
+    times, stopwatch, counted = iter([0, 9, 10, 12]), _device.Stopwatch(), []
     monkeypatch.setattr(_device, "idle_time", lambda device: next(times))
     for _ in range(5):
         with stopwatch.running(torch.device("cuda"), "one kind"):
             pass
-    assert stopwatch.seconds == 5 * 2
+        counted.append(stopwatch.seconds)
+    assert counted == [0, 0, 3 * 2, 4 * 2, 5 * 2]
+
+
+@pytest.mark.parametrize(("freed_per_step", "free"), [(0, 10), (3, 2)])
+def test_memory_that_a_gpu_has_needed_only_to_tune_its_kernels_is_free(freed_per_step, free, monkeypatch):
+    stats = {"reserved_bytes.all.freed": 8}
+    answers = {"max_memory_reserved": 10, "memory_reserved": 2, "mem_get_info": (10, 12), "memory_stats": stats}
+    for name, answer in answers.items():
+        monkeypatch.setattr(torch.cuda, name, lambda device, answer=answer: answer)
+    memory, device = _device.Memory(), torch.device("cuda")
+    memory.note_steady([SimpleNamespace(device=device)])
+    stats["reserved_bytes.all.freed"] += 4 * freed_per_step
+    assert memory.free(device) == free
+
+
+def steps_with_the_rule(batches, model=None, earlier_steps=0, is_forced=False):
+    """The first and the last step in which the rule is on. There are none if it never is."""
+    model = model or nn.Sequential(nn.Linear(48, 32), nn.Linear(32, 2))
+    optimizer = torch.optim.SGD(model.parameters(), 1e-3)
+    rule = Orthogonalizer(Weights({"": model}, [optimizer]), Group())
+    rule.is_wanted, rule.is_forced, rule.earlier_steps, steps = True, is_forced, earlier_steps, []
+    for step, rows in enumerate(batches, 1):
+        model(rows).mean().backward()
+        rule.before_step(optimizer, set(map(id, model.parameters())))
+        optimizer.step()
+        rule.after_step()
+        steps += [step] * bool(rule.matrices)
+    rule.close()
+    return steps[:1] + steps[-1:]
+
+
+def drawn(rows, steps=200):
+    torch.manual_seed(0)
+    table = torch.randn(rows, 48)
+    return (table[torch.randint(rows, (32,))] for _ in range(steps))
+
+
+def test_the_rule_lasts_for_about_two_passes_and_says_when_it_starts_and_stops(ample_time, capsys):
+    assert steps_with_the_rule(drawn(50_000)) == [7, 200]
+    assert re.fullmatch(r"note: .* are orthogonalized .* while its rows are fresh.*\n", capsys.readouterr().err)
+    first, last = steps_with_the_rule(drawn(640))
+    assert first == 7 and 30 <= last <= 65
+    assert "no longer orthogonalized, because it has gone through its rows" in capsys.readouterr().err
+    assert steps_with_the_rule([torch.randn(300, 48)] * 50) == []
+    assert "are not orthogonalized" in capsys.readouterr().err
+    assert steps_with_the_rule(drawn(640), is_forced=True) == [7, 200]
+
+
+def test_augmented_rows_are_not_fresh_and_evaluations_are_no_epochs(ample_time):
+    loader = DataLoader(torch.randn(20 * 8, 48), 8, shuffle=True)
+    augmented = (rows + torch.randn_like(rows) for _ in range(10) for rows in loader)
+    assert 40 <= steps_with_the_rule(augmented)[1] <= 60
+    assert steps_with_the_rule(rows for rows in drawn(50_000, 60) if list(loader)) == [7, 60]
+
+
+@pytest.mark.parametrize(("letters", "is_fresh"), [(1_000_000, True), (20_000, False)])
+def test_overlapping_windows_of_a_short_text_are_not_fresh(letters, is_fresh, ample_time):
+    torch.manual_seed(0)
+    windows = torch.randint(60, (letters,)).unfold(0, 128, 1)
+    model = nn.Sequential(nn.Embedding(60, 32), nn.Linear(32, 32), nn.Linear(32, 2))
+    batches = (windows[torch.randint(len(windows), (8,))] for _ in range(150))
+    assert (steps_with_the_rule(batches, model) == [7, 150]) == is_fresh
+
+
+def test_a_script_that_goes_on_from_many_steps_watches_its_rows_first(ample_time):
+    assert steps_with_the_rule(drawn(50_000), earlier_steps=400) == [101, 200]
+    assert steps_with_the_rule(drawn(1500), earlier_steps=400) == []
+
+
+def test_rows_that_cannot_be_seen_leave_the_optimizer_alone(ample_time, capsys):
+    model = nn.Sequential(OrderedDict(_orig_mod=nn.Sequential(nn.Linear(48, 32), nn.Linear(32, 2))))
+    assert steps_with_the_rule(drawn(50_000, 20), model) == []
+    assert "its rows cannot be seen" in capsys.readouterr().err
 
 
 # The inputs' scales differ a hundredfold, so SGD learns the small ones slowly.
@@ -176,7 +253,7 @@ def test_a_run_says_so_and_the_ranks_of_a_group_keep_equal_weights():
     torchrun = sys.executable, "-m", "torch.distributed.run", "--standalone", "--nproc-per-node=2"
     line = "local --no-page --local-steps 4 --nodes 1 --max-steps 500"
     out, err = end(start(line, *torchrun, written(SCRIPT), "0", "."))
-    assert "--no-orthogonalize switches it off" in err
+    assert "while its rows are fresh" in err
     assert are_equal(torch.load("0.pt"), torch.load("1.pt"))
     # Plain SGD ends at about 9.6.
     usually(last_loss(out) < 9)

@@ -100,6 +100,11 @@ pub struct Inputs {
     #[arg(last = true, value_name = "SCRIPT", conflicts_with_all = ["data", "test", "weights", "reward", "device", "program"])]
     #[serde(skip)]
     pub script: Vec<String>,
+    /// This machine's script orthogonalizes its steps even if its rows are not fresh. In a new run of the sparse method, a built-in
+    /// model does so even on a table
+    #[arg(long)]
+    #[serde(skip)]
+    pub orthogonalize: bool,
     /// The connection to this script, once it has taken its first step.
     #[arg(skip)]
     #[serde(skip)]
@@ -169,6 +174,7 @@ impl Inputs {
         self.program_timeout = from.program_timeout;
         self.session.clone_from(&from.session);
         self.script.clone_from(&from.script);
+        self.orthogonalize = from.orthogonalize;
         self.minimize.clone_from(&from.minimize);
         (self.workers, self.call_timeout) = (from.workers, from.call_timeout);
         self.function.clone_from(&from.function);

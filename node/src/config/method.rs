@@ -124,7 +124,8 @@ impl RunArgs {
             local_steps_max,
             monna: self.selection != Some(Rule::Mean),
             overlap: !self.no_overlap,
-            orthogonalize: !(self.no_orthogonalize || is_table)
+            orthogonalize: !self.no_orthogonalize
+                && (self.inputs.orthogonalize || !is_table)
                 && Orthogonalizer::new(layout, multiplications).is_some(),
             ..sparse
         };
@@ -203,10 +204,11 @@ pub(crate) fn statement(manifest: &Manifest) -> String {
     let Some(sparse) = &manifest.sparse else {
         return format!("method {}: members send one byte per projected gradient", manifest.method);
     };
-    let more = if sparse.orthogonalize { ORTHOGONALIZES } else { "" };
     if manifest.has_scripts() {
-        return format!("members train with their own scripts{more}");
+        // Each script says itself whether it orthogonalizes.
+        return "members train with their own scripts".into();
     }
+    let more = if sparse.orthogonalize { ORTHOGONALIZES } else { "" };
     let group =
         sparse.group.map_or("group of parameters".into(), |group| format!("{group} parameters"));
     let follows = match (sparse.local_steps < sparse.local_steps_max, sparse.group) {

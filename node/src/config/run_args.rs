@@ -42,7 +42,7 @@ pub struct RunArgs {
     #[arg(long)]
     pub no_overlap: bool,
     /// Sparse method: members keep their optimizer's steps as they are, instead of orthogonalizing the sum of several, as Muon does
-    #[arg(long)]
+    #[arg(long, conflicts_with = "orthogonalize")]
     pub no_orthogonalize: bool,
     /// Whether members may lie, so that the defaults defend the run.
     #[arg(skip)]

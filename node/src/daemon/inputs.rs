@@ -161,8 +161,11 @@ impl Daemon {
             Ok(Request::Project { offset }) => {
                 return self.sync.read_project(&mut self.disk, (false, offset), peer, token);
             }
-            // The schema is settled.
-            Ok(Request::Summary(_)) => Response::Nothing,
+            // A table's schema is settled by now, so only a script's summary means something.
+            Ok(Request::Summary(text)) => {
+                self.features.hear(&self.protocol, node, &text);
+                Response::Nothing
+            }
             Ok(Request::Addresses) => self.peers.member_addresses(&self.protocol),
             Ok(Request::Manifest) => {
                 self.reports.note_visitor(&self.protocol);

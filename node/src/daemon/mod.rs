@@ -22,6 +22,7 @@ use crate::daemon::compute::Compute;
 use crate::daemon::error::DaemonError;
 use crate::daemon::fault::Faults;
 use crate::daemon::fault::links::EmulatedLinks;
+use crate::daemon::peers::features::Features;
 use crate::daemon::peers::names::Names;
 use crate::daemon::peers::presence::Attendance;
 use crate::daemon::peers::private_runs::{Door, unix_s};
@@ -85,6 +86,7 @@ pub struct Daemon {
     peers: Peers,
     presence: Attendance,
     names: Names,
+    features: Features,
     faults: Faults,
     links: EmulatedLinks,
     throttle: Throttle,
@@ -197,6 +199,7 @@ impl Daemon {
             ),
             presence: Attendance::new(process),
             names,
+            features: Features::default(),
             throttle: Throttle::new(setup.limits, directory),
             reports: Reports::new(progress, history, setup.gradient_s, directory, setup.wait),
             compute,
@@ -390,6 +393,10 @@ impl Daemon {
         self.peers.seek_again(&self.protocol, &mut self.network);
         self.presence.note_absences(&self.protocol, &self.names);
         self.names.spread(&self.protocol, &self.peers.links, &mut self.network, &mut self.disk);
+        if let Some(own) = self.compute.script.as_ref().and_then(|script| script.columns()) {
+            let links = &self.peers.links;
+            self.features.exchange(&own, &self.protocol, links, &self.names, &mut self.network);
+        }
         self.throttle()
     }
 

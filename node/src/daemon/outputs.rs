@@ -146,7 +146,9 @@ impl Daemon {
     }
 
     fn on_event(&mut self, event: &Event) -> Result<(), DaemonError> {
-        self.reports.log_event(&self.protocol, &self.names, self.life.started.elapsed(), event);
+        let held_out = self.compute.script.as_ref().and_then(|script| script.evaluation());
+        let age = self.life.started.elapsed();
+        self.reports.log_event(&self.protocol, &self.names, age, held_out, event);
         if matches!(event, Event::Started { .. } | Event::Joined { .. }) {
             self.compute.take_shard(&self.protocol)?;
         }

@@ -9,6 +9,7 @@ use rumormill::run::manifest::Manifest;
 use rumormill_supervisor::{Aftermath, Found, Outcome};
 
 use super::Remote;
+use crate::config::inputs::Inputs;
 use crate::script::{Session, Workplace};
 
 /// A command that trains. `sessions` has one for each script, and is empty without scripts.
@@ -57,6 +58,8 @@ pub(crate) struct ScriptCommand {
     pub(crate) count: usize,
     /// Whether stdout is for the command's JSON, so that no script may write to it.
     pub(crate) is_stdout_reserved: bool,
+    /// Whether they orthogonalize their steps even if their rows are not fresh.
+    pub(crate) are_forced: bool,
     /// The run that they join, if it exists.
     pub(crate) run: Option<Manifest>,
     /// The data directory of their node, if it is known.
@@ -64,13 +67,19 @@ pub(crate) struct ScriptCommand {
 }
 
 impl ScriptCommand {
-    /// One script in the working directory, for a run that does not exist yet.
-    pub(crate) fn new(words: &[String], is_stdout_reserved: bool) -> ScriptCommand {
+    /// One script in the working directory, for a run that does not exist yet. `inputs` are the
+    /// flags of the command.
+    pub(crate) fn new(
+        words: &[String],
+        inputs: &Inputs,
+        is_stdout_reserved: bool,
+    ) -> ScriptCommand {
         ScriptCommand {
             words: words.to_vec(),
             place: None,
             count: 1,
             is_stdout_reserved,
+            are_forced: inputs.orthogonalize,
             run: None,
             directory: None,
         }

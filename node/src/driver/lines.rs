@@ -30,6 +30,11 @@ pub(super) fn say(line: &Line, now: Time, scripts: &Scripts) {
             if let Some(line) = last_line(&farewells, scripts.directory().as_deref()) {
                 say!("{line}");
             }
+            if let Some(problem) = scripts.outgrown() {
+                say!(
+                    "error: {problem}, so the run lacks its training; scale the inputs and targets, or let that tensor begin near its final size"
+                );
+            }
         }
         Line::Restart { code, pause } => {
             let pause = span(pause.as_secs_f64());

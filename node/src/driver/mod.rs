@@ -193,6 +193,9 @@ impl Driver {
     }
 }
 
+/// The exit code of a run that could not hold a script's weights.
+const TRAINING_FAILED: u8 = 6;
+
 impl Drop for Driver {
     fn drop(&mut self) {
         // A job that was left behind may still hold the scripts.
@@ -223,7 +226,10 @@ impl Work {
                 Event::Found(Found::Alone)
             }
             Job::RunNode => {
-                let code = command.run_node(&scripts.sessions(), remote)?;
+                let mut code = command.run_node(&scripts.sessions(), remote)?;
+                if code == 0 && scripts.outgrown().is_some() {
+                    code = TRAINING_FAILED;
+                }
                 Event::NodeEnded { code, stuck: scripts.stuck() }
             }
             Job::Report(outcome) => Event::Reported(command.report(outcome, self.error.as_ref())?),

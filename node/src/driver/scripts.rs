@@ -103,6 +103,11 @@ impl Scripts {
         self.sessions.lock().clone()
     }
 
+    /// Why the run could not hold the weights of a script, if that is so.
+    pub(super) fn outgrown(&self) -> Option<String> {
+        self.sessions.lock().iter().find_map(|session| session.outgrown.get().cloned())
+    }
+
     pub(super) fn note_directory(&self, directory: &Path) {
         *self.directory.lock() = std::path::absolute(directory).ok();
     }
@@ -163,6 +168,7 @@ impl Scripts {
         let mut session =
             Session::open(from, fixed.as_deref(), command.count - number, available(), is_old)?;
         if let Some(session) = &mut session {
+            session.is_forced = command.are_forced;
             session.is_restarted = self.are_restarted && !self.processes().is_empty();
         }
         Ok(session.map(Arc::new))

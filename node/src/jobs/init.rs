@@ -150,7 +150,8 @@ pub(crate) struct WithScript(pub(crate) InitArgs);
 
 impl Command for WithScript {
     fn prepare(&mut self, _: &Remote) -> Result<Preparation> {
-        Ok(Preparation::Scripts(Box::new(ScriptCommand::new(&self.0.run.inputs.script, false))))
+        let inputs = &self.0.run.inputs;
+        Ok(Preparation::Scripts(Box::new(ScriptCommand::new(&inputs.script, inputs, false))))
     }
 
     fn find_run(&mut self, _: &[Arc<Session>], _: Time, _: &Remote) -> Result<Found> {

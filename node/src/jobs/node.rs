@@ -24,7 +24,8 @@ pub(crate) struct Node {
 impl Node {
     /// `inputs` are the flags that name its script.
     pub(crate) fn new(plan: Launch, inputs: &Given<Inputs>, options: &Options) -> Result<Node> {
-        let script = ScriptCommand::new(inputs.training_script(Some(&plan.file.run)), options.json);
+        let script =
+            ScriptCommand::new(inputs.training_script(Some(&plan.file.run)), inputs, options.json);
         Ok(Node { member: Member::new(plan, options.clone())?, script, stays: options.stay })
     }
 }

@@ -8,6 +8,7 @@ use rumormill::model::params::TensorSpec;
 use rumormill::sparse::settings::{BUFFERS_MAX, SPARSE_PARAMETERS_MAX, TENSORS_MAX};
 use serde::{Deserialize, Serialize};
 
+use super::columns::Columns;
 use super::sketch::Sketch;
 use crate::program::message::excerpt;
 
@@ -49,7 +50,7 @@ pub enum Said {
     /// The answer to [`Opening::Open`].
     Opened,
     /// The answer to `train`.
-    Trained(Steps),
+    Trained(Box<Cut>),
     /// It wants to see the agreed model.
     Agreed,
     /// It goes on after `release`.
@@ -64,6 +65,18 @@ pub enum Said {
     },
     /// Its last line in this training.
     Farewell(Farewell),
+}
+
+/// What a script says at the end of a round.
+#[derive(Clone, Debug, PartialEq, Deserialize)]
+pub struct Cut {
+    /// What the run needs of it.
+    #[serde(flatten)]
+    pub steps: Steps,
+    /// The last held-out loss that it has printed or named. Only its own user is told.
+    pub(super) evaluation: Option<f64>,
+    /// A summary of its input features, once.
+    pub(super) columns: Option<Columns>,
 }
 
 /// What a blocked script waits for.

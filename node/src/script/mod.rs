@@ -2,8 +2,9 @@
 //!
 //! `process` starts the scripts of this machine. It gives them the Python `package` that hooks into their optimizers, and all but
 //! the first a `mirror` of the working directory. A `shell` script keeps the hooks. A `session` exchanges `message`s and weights with one script.
-//! A `sketch` stands for a tensor that it does not train. A `tail` keeps its last lines.
+//! A `sketch` stands for a tensor that it does not train, and `columns` for its input features. A `tail` keeps its last lines.
 
+pub(crate) mod columns;
 pub mod message;
 pub(crate) mod mirror;
 mod package;
@@ -43,7 +44,10 @@ pub(crate) fn run_is_ahead(earlier_trainings: u32) -> anyhow::Error {
 /// The variable with the file to which a script reports its trial by `doctor`.
 pub(crate) const TRIAL: &str = "RUMORMILL_TRIAL";
 
-/// Whether this node only serves such a trial. Then it leaves nothing behind.
+/// The variable that tells a script to note its held-out loss, for `doctor --compare`.
+pub(crate) const COMPARISON: &str = "RUMORMILL_COMPARISON";
+
+/// Whether this node only serves a trial or a comparison. Then it leaves nothing behind.
 pub(crate) fn is_trial() -> bool {
-    std::env::var_os(TRIAL).is_some()
+    [TRIAL, COMPARISON].iter().any(|name| std::env::var_os(name).is_some())
 }

@@ -109,6 +109,10 @@ pub(crate) fn start(
         // The members of a run must shuffle differently, and those of `local` in the same way each time.
         let shuffle = if count > 1 { number as u32 } else { std::process::id() };
         command.envs(shell.iter().cloned()).env("RUMORMILL_SHUFFLE", shuffle.to_string());
+        // Otherwise `set(labels)` has another order at each member.
+        if std::env::var_os("PYTHONHASHSEED").is_none_or(|seed| seed.is_empty()) {
+            command.env("PYTHONHASHSEED", "0");
+        }
         if count > 1 && std::env::var_os("OMP_NUM_THREADS").is_none() {
             command.env("OMP_NUM_THREADS", threads.to_string());
         }

@@ -14,7 +14,8 @@ use rumormill::learner::script::Order;
 use rumormill_supervisor::ScriptPhase;
 use tokio::sync::mpsc;
 
-use super::message::{Description, Farewell, LINE_LEN_MAX, Need, Opening, Said};
+use super::columns::Columns;
+use super::message::{Cut, Description, Farewell, LINE_LEN_MAX, Need, Opening, Said};
 use crate::system::shared::Shared;
 
 /// Bytes that a node needs per parameter: the agreed model, the residual and each half of the file take four, and records the others.
@@ -65,10 +66,31 @@ pub struct Session {
     farewell: Arc<OnceLock<Option<Farewell>>>,
     /// What it has said to be blocked for.
     need: Arc<Mutex<Option<Need>>>,
+    observed: Arc<Mutex<Observed>>,
     /// The path with which the files of its backups begin, if it is to write some.
     backups: OnceLock<PathBuf>,
     /// Whether it is started again after a crash.
     pub(crate) is_restarted: bool,
+    /// Whether it is to orthogonalize its steps even if its rows are not fresh.
+    pub(crate) is_forced: bool,
+    /// Why the run cannot hold its weights, if it has had to go on alone.
+    pub(crate) outgrown: OnceLock<String>,
+}
+
+/// What a script has said beside its steps.
+#[derive(Default)]
+struct Observed {
+    evaluation: Option<f64>,
+    columns: Option<Arc<Columns>>,
+}
+
+impl Observed {
+    fn note(&mut self, cut: &mut Cut) {
+        self.evaluation = cut.evaluation.or(self.evaluation);
+        if let Some(columns) = cut.columns.take() {
+            self.columns = Some(Arc::new(columns));
+        }
+    }
 }
 
 fn next_line(lines: &mut impl BufRead) -> Option<Result<Said, String>> {
@@ -141,6 +163,7 @@ impl Session {
             ..Session::unconnected(description, file)
         };
         let need = Arc::clone(&session.need);
+        let observed = Arc::clone(&session.observed);
         let (failure, has_last_model) =
             (Arc::clone(&session.failure), Arc::clone(&session.has_last_model));
         let farewell = Arc::clone(&session.farewell);
@@ -156,7 +179,12 @@ impl Session {
                     }
                     Ok(Said::Waits { need: own }) => *need.lock() = own,
                     // After the node's end, nobody listens.
-                    Ok(said) => _ = heard.blocking_send(said),
+                    Ok(mut said) => {
+                        if let Said::Trained(cut) = &mut said {
+                            observed.lock().note(cut);
+                        }
+                        let _ = heard.blocking_send(said);
+                    }
                     Err(wrong) => {
                         failure.get_or_init(|| format!("your script {wrong}"));
                         farewell.get_or_init(|| None);
@@ -185,7 +213,10 @@ impl Session {
             farewell: Arc::default(),
             need: Arc::default(),
             backups: OnceLock::new(),
+            observed: Arc::default(),
             is_restarted: false,
+            is_forced: false,
+            outgrown: OnceLock::new(),
         }
     }
 
@@ -211,6 +242,21 @@ impl Session {
     /// The path with which the script's backups begin, if it writes some.
     pub(crate) fn backups(&self) -> Option<&Path> {
         self.backups.get().map(PathBuf::as_path)
+    }
+
+    /// The last held-out loss that the script has printed or named.
+    pub(crate) fn evaluation(&self) -> Option<f64> {
+        self.observed.lock().evaluation
+    }
+
+    /// The summary of the script's input features, once it has taken enough steps.
+    pub(crate) fn columns(&self) -> Option<Arc<Columns>> {
+        self.observed.lock().columns.clone()
+    }
+
+    /// Whether the script can leave a run in the middle of a training, and go on alone.
+    pub(crate) fn may_go_on_alone(&self) -> bool {
+        self.description.may_start_alone
     }
 
     /// What the script does, as far as a supervisor can end its waits.
@@ -240,6 +286,9 @@ impl Session {
         let mut line = serde_json::json!(order);
         if let Some(keys) = line.as_object_mut() {
             keys.retain(|key, _| self.description.knows(key));
+            if self.is_forced && keys.contains_key("orthogonalize") {
+                keys.insert("is_forced".into(), true.into());
+            }
             if matches!(order, Order::Start { .. }) {
                 keys.insert("backups".into(), self.backups().and_then(Path::to_str).into());
             }

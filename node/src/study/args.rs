@@ -13,7 +13,7 @@ use crate::console::refuse_if;
 use crate::jobs::local::args::LocalArgs;
 
 /// The flags of `local` that a study lacks. It keeps no model, has no page, and must be repeatable.
-const LOCAL_ONLY: &str = "algorithm baseline processes export trace page no_page ui tensorboard seconds \
+const LOCAL_ONLY: &str = "algorithm baseline processes without_run export trace page no_page ui tensorboard seconds \
     script program program_timeout reward minimize sigma evaluations workers call_timeout precision unit_ms \
     exchange_factor margin penalty smoothness momentum";
 

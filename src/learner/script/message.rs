@@ -89,6 +89,9 @@ pub enum Order {
         /// Whether the file has no model, and the script keeps the weights that it has.
         #[serde(skip_serializing_if = "std::ops::Not::not")]
         keeps: bool,
+        /// Whether the script trains on alone with these. Otherwise its further steps are undone.
+        #[serde(skip_serializing_if = "std::ops::Not::not")]
+        goes_on: bool,
     },
 }
 
@@ -161,9 +164,6 @@ pub struct Steps {
     /// How long it has copied weights, in seconds.
     #[serde(default)]
     pub copying: f64,
-    /// The number of parameters with orthogonalized steps.
-    #[serde(default)]
-    pub orthogonalized: u64,
     /// Its training loss.
     pub loss: Option<f64>,
     /// The training losses of its last steps, for the guard. Those that are not finite are `None`.

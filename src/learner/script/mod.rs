@@ -4,6 +4,7 @@
 //! holds up neither updates nor checkpoints. The daemon connects it to a process, and the simulator to a model of one.
 
 mod conflict;
+mod growth;
 mod life;
 mod message;
 mod recovery;
@@ -23,6 +24,7 @@ use crate::sparse::own_loop::{self, BEHIND, Orders, OwnLoop, Unfit, WeightFile};
 use crate::sparse::progress::{Pause, Progress};
 use crate::sparse::settings::ENDLESS_STEPS;
 use conflict::Conflict;
+use growth::Growth;
 use life::{Act, Cue, Life, Round};
 use recovery::Recovery;
 use restart::Newest;
@@ -31,6 +33,11 @@ use restart::Newest;
 pub trait ScriptLink: WeightFile {
     /// Whether the script can train while records travel.
     fn can_overlap(&self) -> bool;
+
+    /// Whether the script can leave the run in the middle of a training, and go on alone.
+    fn can_go_on_alone(&self) -> bool {
+        false
+    }
 
     /// Sends an order.
     fn send(&mut self, order: Order);
@@ -67,6 +74,8 @@ pub enum News<E> {
     Conflict,
     /// This number of its rounds could not be sent, the last one for this reason.
     Unfit(Unfit, u64),
+    /// A weight needs more than its range, so the script goes on alone.
+    Outgrown(Unfit),
     /// It has said something that was not due. It cannot go on.
     NotDue,
     /// The file cannot be reached. It cannot go on.
@@ -164,6 +173,7 @@ pub struct ScriptLearner<L> {
     needs_length: bool,
     recovery: Recovery,
     conflict: Conflict,
+    growth: Growth,
 }
 
 impl<L: ScriptLink> Replica for ScriptLearner<L> {
@@ -228,6 +238,7 @@ impl<L: ScriptLink> ScriptLearner<L> {
             needs_length: manifest.has_progress() && sparse.steps == ENDLESS_STEPS,
             recovery: Recovery::new(manifest),
             conflict: Conflict::default(),
+            growth: Growth::default(),
         }
     }
 
@@ -376,8 +387,8 @@ impl<L: ScriptLink> ScriptLearner<L> {
         Ok(())
     }
 
-    /// Ends the run for the script, without a model.
-    fn let_go(&mut self) {
+    /// Ends the run for the script, without a model. One that `goes_on` trains alone from now on.
+    fn let_go(&mut self, goes_on: bool) {
         self.life = Life::Gone;
         self.link.send(Order::Finish {
             offset: self.agreed.layout().dim(),
@@ -386,6 +397,7 @@ impl<L: ScriptLink> ScriptLearner<L> {
             frozen: self.frozen,
             backlog: self.unsent(),
             keeps: true,
+            goes_on,
         });
     }
 
@@ -428,7 +440,7 @@ impl<L: ScriptLink> ScriptLearner<L> {
             ScriptEvent::StartsAlone(step) => {
                 self.start(step, true).unwrap_or_else(|error| self.fail(error))
             }
-            ScriptEvent::KeepsWeights => self.let_go(),
+            ScriptEvent::KeepsWeights => self.let_go(false),
             ScriptEvent::Trained(steps) => return self.end_round(steps),
             ScriptEvent::Looks => {
                 let offset = self.agreed.layout().dim();
@@ -527,6 +539,7 @@ impl<L: ScriptLink> ScriptLearner<L> {
         if self.recovery.is_needless(&taken) {
             self.link.tell(News::NoDivergence);
         }
+        self.growth.note(&taken);
         if self.conflict.is_news(&taken) {
             self.link.tell(News::Conflict);
         }
@@ -534,7 +547,6 @@ impl<L: ScriptLink> ScriptLearner<L> {
             seconds: taken.seconds.unwrap_or(f64::INFINITY),
             node_s: 0.0,
             copying_s: taken.copying,
-            orthogonalized: taken.orthogonalized,
             minibatch: taken.minibatch,
             seeds: taken.seeds,
             progress,
@@ -543,6 +555,11 @@ impl<L: ScriptLink> ScriptLearner<L> {
         });
         match closed.map_err(|error| self.fail(error)).ok()? {
             Ok(trained) => Some(Trained { own_loop, ..trained }),
+            Err(unfit) if self.growth.is_lasting(&unfit) && self.link.can_go_on_alone() => {
+                self.link.tell(News::Outgrown(unfit));
+                self.let_go(true);
+                Some(Trained { steps, own_loop, ..open.skipped() })
+            }
             Err(unfit) => {
                 self.unfit += 1;
                 self.recovery.is_spoilt = true;
@@ -570,6 +587,7 @@ impl<L: ScriptLink> ScriptLearner<L> {
             frozen: self.frozen,
             backlog: self.unsent(),
             keeps: false,
+            goes_on: false,
         };
         match self.open.is_some() && is_own {
             // The second half has its weights since its release.

@@ -41,11 +41,6 @@ impl Training {
         self.0.view().stalled
     }
 
-    /// The number of parameters in which this node's script orthogonalizes its steps.
-    pub fn orthogonalized(&self) -> u64 {
-        self.0.view().orthogonalized
-    }
-
     /// Whether the model of [`Protocol::await_model`](super::Protocol::await_model) belongs to this history. `None` while that is not
     /// known.
     pub fn awaited_fits(&self) -> Option<bool> {

@@ -3,13 +3,13 @@
 import math
 import re
 import time
-from collections.abc import Hashable, Iterator
+from collections.abc import Hashable, Iterable, Iterator
 from contextlib import contextmanager, suppress
 from pathlib import Path
 
 import torch
 
-# Each kind of work is timed so often on a GPU. The first time includes loading its kernels.
+# On a GPU, each kind of work is timed so often, after its first time. That one loads its kernels, and says nothing.
 TIMINGS = 2
 
 
@@ -17,6 +17,7 @@ class Stopwatch:
     """Adds up how long a device works.
 
     Timing a GPU means waiting for it. So each kind of work there is timed only at first, and later counts the same.
+    It counts for nothing until then, so that one slow timing cannot use up the time for the next one.
     """
 
     def __init__(self) -> None:
@@ -32,16 +33,16 @@ class Stopwatch:
             yield
             self.seconds += time.thread_time() - began
             return
-        count, before = self.kinds.get(kind, (0, 0.0))
-        if count < TIMINGS:
+        count, least = self.kinds.get(kind, (0, math.inf))
+        if 1 <= count <= TIMINGS:
             began = idle_time(device)
             yield
-            least = min(idle_time(device) - began, before or math.inf)
+            least = min(idle_time(device) - began, least)
         else:
             yield
-            least = before
         self.kinds[kind] = count + 1, least
-        self.seconds += (count + 1) * least - count * before
+        if count >= TIMINGS:
+            self.seconds += least * (count + 1 if count == TIMINGS else 1)
 
 
 def idle_time(device: torch.device) -> float:
@@ -53,11 +54,30 @@ def idle_time(device: torch.device) -> float:
     return time.perf_counter()
 
 
+class Memory:
+    """The memory that a script leaves free in its usual steps. Its first ones may take far more, to tune kernels."""
+
+    def __init__(self) -> None:
+        # The bytes that PyTorch had given back to each GPU when the usual steps began.
+        self.freed: dict[torch.device, int] = {}
+
+    def note_steady(self, values: Iterable[torch.Tensor]) -> None:
+        self.freed = {device: freed_bytes(device) for device in {value.device for value in values}}
+
+    def free(self, device: torch.device) -> float:
+        """It is infinite if the device does not say."""
+        if device.type != "cuda":
+            return free_bytes(device)
+        # A script that empties the cache in each step needs that memory again.
+        below_peak = torch.cuda.max_memory_reserved(device) - torch.cuda.memory_reserved(device)
+        return torch.cuda.mem_get_info(device)[0] - min(below_peak, freed_bytes(device) - self.freed.get(device, 0))
+
+
+def freed_bytes(device: torch.device) -> int:
+    return int(torch.cuda.memory_stats(device).get("reserved_bytes.all.freed", 0)) if device.type == "cuda" else 0
+
+
 def free_bytes(device: torch.device) -> float:
-    """The memory that the script has not needed so far. It is infinite if the device does not say."""
-    if device.type == "cuda":
-        given_back = torch.cuda.max_memory_reserved(device) - torch.cuda.memory_reserved(device)
-        return torch.cuda.mem_get_info(device)[0] - given_back
     if device.type == "mps" and hasattr(torch.mps, "recommended_max_memory"):
         return torch.mps.recommended_max_memory() - torch.mps.driver_allocated_memory()
     with suppress(OSError):

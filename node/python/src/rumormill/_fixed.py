@@ -2,8 +2,10 @@
 
 import hashlib
 import json
+import os
 import random
 import struct
+import zlib
 from collections.abc import Iterator, Mapping
 from typing import Any
 
@@ -61,20 +63,33 @@ def sample(value: torch.Tensor) -> bytes:
     return b"".join(raw(part if part.is_sparse else spread(part, 64)) for part in parts)
 
 
+def checksum(value: torch.Tensor) -> int:
+    """Of all its bytes. A sample misses the few codes of a codebook that move."""
+    return zlib.crc32(raw(value))
+
+
+def exported(tensors: Mapping[str, torch.Tensor]) -> dict[str, torch.Tensor]:
+    """Those that an export has."""
+    fixed = {name: value for name, value in tensors.items() if can_export(value)}
+    return fixed if sum(value.numel() * value.element_size() for value in fixed.values()) <= EXPORTED_BYTES_MAX else {}
+
+
 def export(tensors: Mapping[str, torch.Tensor], tied: Mapping[str, str], path: str) -> str | None:
     """Writes them as a safetensors file. Returns a note if something is left out."""
-    fixed = {name: value for name, value in tensors.items() if can_export(value)}
-    if sum(value.numel() * value.element_size() for value in fixed.values()) > EXPORTED_BYTES_MAX:
-        fixed = {}
+    fixed = exported(tensors)
     header: dict[str, Any] = {"__metadata__": {"tied": json.dumps(tied)}}
     end = 0
     for name, value in fixed.items():
         start, end = end, end + value.numel() * value.element_size()
         header[name] = {"dtype": DTYPES[str(value.dtype)], "shape": value.shape, "data_offsets": [start, end]}
-    with open(path, "wb") as file:
+    # The node may read an earlier version meanwhile.
+    part = path if path == os.devnull else f"{path}.part"
+    with open(part, "wb") as file:
         text = json.dumps(header).encode()
         file.write(struct.pack("<Q", len(text)) + text)
         file.writelines(raw(value) for value in fixed.values())
+    if part != path:
+        os.replace(part, path)
     lacking = [name for name in tensors if name not in fixed]
     return f"exports lack the frozen {listed(lacking)}; load them with strict=False" if lacking else None
 

@@ -20,6 +20,8 @@ from typing import Any
 
 # A sampler's rows are shuffled anew in runs of this length.
 WINDOW = 1 << 20
+# At most this number of generators without a seed is noted.
+PLACES_MAX = 1000
 # The samplers that draw at random. Some do so only if their attribute `shuffle` is true.
 SAMPLERS = ("RandomSampler", "SubsetRandomSampler", "WeightedRandomSampler", "DistributedSampler")
 
@@ -189,6 +191,33 @@ def hook_saving(serialization: Any) -> None:
     serialization.save = saving if mirror else save
 
 
+def noting_caller(function: Callable[..., Any], is_unseeded: Callable[..., bool]) -> Callable[..., Any]:
+    """Notes the lines that make a generator without a seed, for `_generators.py`."""
+
+    @functools.wraps(function)
+    def noting(*args: Any, **keys: Any) -> Any:
+        places = vars(sys).setdefault("rumormill_unseeded", [])
+        if not launched.calls and is_unseeded(*args, **keys) and len(places) < PLACES_MAX:
+            caller = sys._getframe(1)
+            places.append((caller.f_code.co_filename, caller.f_lineno))
+        return function(*args, **keys)
+
+    return noting
+
+
+def hook_numpy_generators(module: Any) -> None:
+    """Each generator of NumPy without a seed gets its entropy from this function."""
+    if hasattr(module, "randbits"):
+        module.randbits = noting_caller(module.randbits, lambda bits: True)
+
+
+def hook_python_generators(module: Any) -> None:
+    def is_unseeded(own: Any, x: object = None) -> bool:
+        return x is None and type(own) is module.Random
+
+    module.Random.__init__ = noting_caller(module.Random.__init__, is_unseeded)
+
+
 def before_step(optimizer: Any) -> None:
     """Imports the package, which takes the place of both functions."""
     from rumormill import _launched
@@ -222,6 +251,7 @@ HOOKED: dict[str, Callable[[ModuleType], None]] = {
     "torch.utils.data.distributed": lambda module: hook_samplers(module, salt),
     "torch.serialization": hook_saving,
     "fastai.optimizer": launched.hook_fastai,
+    "numpy.random.bit_generator": hook_numpy_generators,
 }
 
 
@@ -252,6 +282,7 @@ def run_hidden_file() -> None:
 
 if __name__ == "sitecustomize":
     sys.meta_path.insert(0, Finder())
+    hook_python_generators(random)
     if "RUMORMILL_MIRROR" in os.environ:
         __import__("_rumormill_mirror").install()
     # The node warns if this file is missing.

@@ -11,7 +11,6 @@ from typing import Any
 
 import torch
 
-from . import _fixed
 from ._command import Error
 from ._group import Group
 from ._system import map_weights, watch
@@ -120,10 +119,7 @@ class Channel:
             self.numbers = torch.empty(2 * sum(weights.sizes), dtype=torch.float32, device="cpu")
         if is_needed:
             weights.write(self.model())
-            warn(
-                order["fixed"]
-                and _fixed.export(weights.fixed, weights.tied, order["fixed"] if self.link else os.devnull)
-            )
+            warn(order["fixed"] and weights.export_fixed(weights.fixed, order["fixed"] if self.link else os.devnull))
         self.say("opened")
 
     def model(self, offset: int = 0) -> torch.Tensor:

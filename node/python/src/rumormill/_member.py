@@ -18,13 +18,18 @@ from typing import Any, NamedTuple
 import torch
 
 from ._backup import Backup
+from ._columns import Columns
 from ._copies import replace_copies
 from ._fragments import Fragments, Part
+from ._generators import warn_of_unseeded
 from ._group import Group
+from ._held_out import HeldOut
 from ._length import Length
 from ._link import Alone, Channel, Link
 from ._looks import Looks
 from ._orthogonal import Orthogonalizer
+from ._privacy import WARNING as PRIVACY_WARNING
+from ._privacy import is_private
 from ._recovery import WINDOW, Brake, Losses
 from ._round import Round
 from ._steps import RANGE_STEPS, RangeTest, StepCounter
@@ -57,6 +62,7 @@ class Facts(NamedTuple):
     sees_loss: bool
     host_bytes: int
     device_bytes: int
+    orthogonalizing: str
 
 
 class Member:
@@ -68,6 +74,7 @@ class Member:
         writes: Writes,
         link: Link | None,
         group: Group,
+        evaluations: HeldOut,
         is_within_loop: bool = False,
         skipped: int = 0,
     ) -> None:
@@ -76,6 +83,8 @@ class Member:
         It raises `Alone` if there is no run for this training.
         """
         self.number, self.step, self.is_finished = 0, 0, False
+        # Whether the run cannot hold its weights, so that the script must go on alone.
+        self.is_dismissed = False
         self._node, self._weights, self._writes = Channel(link, group), weights, writes
         self._length = Length(is_within_loop, weights.optimizer_steps())
         self._node.open(weights, skipped, self._length.resumed_at)
@@ -88,8 +97,9 @@ class Member:
         # The calls that an exchange has yet to make. They remain if Ctrl-C interrupts it.
         self._pending_calls: list[Callable[[], None]] = []
         self._round = Round()
-        self._losses, self._brake = Losses(), Brake()
+        self._losses, self._brake = Losses(evaluations), Brake()
         self._orthogonalizer = Orthogonalizer(weights, self._node.group)
+        self._columns = Columns(weights)
         # The order that has brought an agreed model, as long as no step has counted since.
         self._given: dict[str, Any] | None = None
         # The steps of a search for the learning rate that is under way, and the steps after the run's end.
@@ -111,6 +121,10 @@ class Member:
             Seeds.has_told = True
             print(f"note: {SEED_NOTE}", file=sys.stderr)
         self._seeds = Seeds.take_over(self.number, self.step)
+        if link:
+            warn_of_unseeded()
+            warn(PRIVACY_WARNING if is_private() else None)
+        self._orthogonalizer.earlier_steps = max(self.step, self._length.resumed_at)
         self._go_on()
         writes.begin()
         self._round.began, self._round.copying = time.monotonic(), 0.0
@@ -153,6 +167,7 @@ class Member:
             self._looks.hide()
             if self._writes.is_load():
                 self._orthogonalizer.forget()
+            self._columns.before_step()
             self._orthogonalizer.before_step(optimizer, self._counter.known[optimizer].ids)
         self._brake.before_step(optimizer, is_outermost=self._counter.depth == 1)
         return True
@@ -179,6 +194,7 @@ class Member:
             return
         now, length = self._round, self._length
         self._watch.count_step()
+        self._losses.evaluations.tell()
         length.count(steps, self._counter.is_new)
         self._backup.note_steps(steps, is_last=length.left == 0)
         now.taken, self.step, self._looks.lines.step = now.taken + steps, self.step + steps, self._watch.steps
@@ -265,7 +281,7 @@ class Member:
             self._looks.hide()
         self._looks.forget()
         self._watch.minibatch.close()
-        self._orthogonalizer.matrices, self._orthogonalizer.open = [], []
+        self._orthogonalizer.close()
         if not has_steps:
             self._backup.before_dropping()
         self._weights.drop(keeps_copy=has_steps)
@@ -275,8 +291,8 @@ class Member:
     def close(self, has_next: bool = False, has_others: bool = False) -> None:
         """Leaves the run, maybe for the next training. The script `has_others` if it has trained some models alone."""
         self._report_undone()
-        if has_next:
-            self._farewell = {"weights": "own"}
+        if has_next or self.is_dismissed:
+            self._farewell = {"weights": "alone" if self.is_dismissed else "own"}
         self.note_end()
         if not has_next:
             self._backup.at_end()
@@ -288,13 +304,15 @@ class Member:
         self._backup.at_end()
         self._looks.stop()
         self._watch.minibatch.close()
+        self._orthogonalizer.close()
         self._node.close()
 
     def facts(self) -> Facts:
         weights, left = self._weights, self._length.left
         sums = sum(own.sum.numel() * own.sum.element_size() for own in self._orthogonalizer.matrices or ())
         host_bytes = NODE_BYTES * weights.starts[-1] + weights.host_bytes()
-        return Facts(None if left is None else self._length.done + left, self._losses.has_any, host_bytes, sums)
+        length = None if left is None else self._length.done + left
+        return Facts(length, self._losses.has_any, host_bytes, sums, self._orthogonalizer.state)
 
     def _go_on(self) -> None:
         """Merges and cuts what is due. Returns when the script may take a step."""
@@ -327,14 +345,15 @@ class Member:
         assert now.order
         self._weights.check_thawed()
         if node.link or self._weights.is_sharded:
-            self._watch.check_unshared(now.number, is_last=reason is not None)
+            is_last = reason is not None or (now.is_limited and now.taken >= now.left)
+            self._watch.check_unshared(now.number, is_last)
             losses = self._losses.take()
             span = [now.order["frozen"], len(node.model())] if reason else now.order["cut"]
             finish = self._fragments.cut(span, node.model())
             now.copying += time.thread_time() - worked
             steps = min(now.taken, STEPS_MAX)
             report = {"steps": steps, "seconds": now.seconds(steps, began), "copying": now.copying}
-            report |= {"minibatch": self._watch.hash, "orthogonalized": self._orthogonalizer.parameters}
+            report |= {"minibatch": self._watch.hash} | self._columns.take()
             report |= {"seeds": self._seeds} | ({reason: True} if reason else {})
             progress = self._progress(has_arrived=reason == "arrives")
 
@@ -427,6 +446,7 @@ class Member:
         self.number, self.step = order["member"], order["step"] + now.taken
         self._node.group.spread(numbers[slice(*order["merge"])])
         self._brake.rate, self._orthogonalizer.is_wanted = order["rate"], order.get("orthogonalize", False)
+        self._orthogonalizer.is_forced |= order.get("is_forced", False)
         if order["reset"] or not self._orthogonalizer.is_wanted:
             self._orthogonalizer.forget()
         if order["reset"]:
@@ -460,7 +480,7 @@ class Member:
         if order.get("keeps"):
             self._looks.hide()
             self._weights.write(self._node.model(order["offset"]))
-            order = order | {"step": self.step}
+            order, self.is_dismissed = order | {"step": self.step}, order.get("goes_on", False)
         else:
             self._note_unsent(order)
         if order["do"] == "finish" and not order.get("is_own"):

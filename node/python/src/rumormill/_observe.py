@@ -12,7 +12,7 @@ from collections import ChainMap
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import suppress
 from types import CodeType, FrameType
-from typing import Any, cast
+from typing import Any, TypeGuard, cast
 
 import torch
 from torch.nn.modules.module import register_module_forward_pre_hook
@@ -124,25 +124,32 @@ def may_unfreeze() -> bool:
     return any(UNFREEZING.search(line) for file in files for line in linecache.getlines(file))
 
 
+def watchable_layers(modules: Sequence[torch.nn.Module]) -> set[int]:
+    """The ids of their layers. A compiled model has none, because a hook would make PyTorch compile it again."""
+    layers = {name: layer for module in modules for name, layer in module.named_modules(prefix=str(id(module)))}
+    return set() if any("_orig_mod" in name for name in layers) else set(map(id, layers.values()))
+
+
+def is_plain(value: object) -> TypeGuard[torch.Tensor]:
+    return type(value) is torch.Tensor and value.layout == torch.strided and not value.is_nested
+
+
 class Minibatch:
     """A hash of the first tensors that these modules get in training. It is zero until they get some."""
 
     def __init__(self, modules: Sequence[torch.nn.Module] = ()) -> None:
-        self.hash = 0
-        layers = {name: layer for module in modules for name, layer in module.named_modules(prefix=str(id(module)))}
-        # A hook would make PyTorch compile the model again. One on the model itself would be saved with it.
-        self.ids = set() if any("_orig_mod" in name for name in layers) else set(map(id, layers.values()))
+        self.hash, self.ids = 0, watchable_layers(modules)
+        # A hook on the model itself would be saved with it.
         self.hook = register_module_forward_pre_hook(self.see) if self.ids else None
 
     def see(self, module: torch.nn.Module, args: tuple[Any, ...]) -> None:
         if is_compiling() or self.hash or id(module) not in self.ids or not torch.is_grad_enabled():
             return
-        for value in args:
-            if type(value) is torch.Tensor and value.layout == torch.strided and not value.is_nested:
-                # Within `torch.vmap`, a tensor has no numbers.
-                with suppress(RuntimeError):
-                    sample = value.detach().reshape(-1)[:: value.numel() // SAMPLE | 1]
-                    self.hash = zlib.crc32(str(sample.tolist()).encode(), self.hash)
+        for value in filter(is_plain, args):
+            # Within `torch.vmap`, a tensor has no numbers.
+            with suppress(RuntimeError):
+                sample = value.detach().reshape(-1)[:: value.numel() // SAMPLE | 1]
+                self.hash = zlib.crc32(str(sample.tolist()).encode(), self.hash)
 
     def close(self) -> None:
         if self.hook:

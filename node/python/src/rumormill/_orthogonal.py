@@ -1,7 +1,10 @@
 """Every few steps, a member replaces the sum of a matrix's steps by its orthogonalized form, as Muon does.
 
-A few directions dominate that sum, and evening them out learns faster. Only what an optimizer does counts as a step:
-the weights are subtracted before it, and added after it. So merges and the script's own writes stay as they are.
+A few directions dominate that sum, and evening them out learns faster. On rows that come again and again, it learns
+their noise instead. So it is done only while the rows are fresh, unless the user forces it.
+
+Only what an optimizer does counts as a step: the weights are subtracted before it, and added after it. So merges and
+the script's own writes stay as they are.
 """
 
 import math
@@ -15,8 +18,10 @@ from typing import Any
 import torch
 from torch import Tensor, nn
 
-from ._device import Stopwatch, fast_type, free_bytes
+from ._device import Memory, Stopwatch, fast_type
 from ._group import Group, is_first_rank
+from ._privacy import is_private
+from ._rows import PASSES, Freshness
 from ._weights import Weights
 
 # A sum has this number of steps, or more if there is no time for it. With more than the maximum, it gains too little.
@@ -83,46 +88,73 @@ class Matrix:
 
 
 class Orthogonalizer:
-    """It begins after a few steps, when the script's optimizers and its need for memory are known.
+    """It begins after a few steps, when the script's optimizers, its rows and its need for memory are known.
 
-    All ranks of a group follow the first one's clock, so that their weights stay equal.
+    All ranks of a group follow the first one's clock and rows, so that their weights stay equal.
     """
 
     def __init__(self, weights: Weights, group: Group) -> None:
         self.weights, self.group = weights, group
-        # Whether the node asks for it in this round.
-        self.is_wanted = False
-        # `None` before it begins. Until then, the parameters of fitting optimizers are collected.
+        # Whether the user wants it even on rows that are not fresh.
+        self.is_forced = False
+        # Whether the node asks for it in this round, and the run's step when the script has started.
+        self.is_wanted, self.earlier_steps = False, 0
+        # `None` before it begins, and empty after its end. Until it begins, it collects the parameters of optimizers.
         self.matrices: list[Matrix] | None = None
         self.held, self.calls = set[int](), 0
         # The matrices of the step that is under way.
         self.open: list[Matrix] = []
+        self.rows: Freshness | None = None
+        self.memory = Memory()
         self.began, self.stopwatch = time.monotonic(), Stopwatch()
-
-    @property
-    def parameters(self) -> int:
-        """The number of parameters whose steps it changes."""
-        return sum(matrix.sum.numel() for matrix in self.matrices or () if self.is_wanted)
+        # What it does, for the user.
+        self.state = "are not orthogonalized: that needs a run which allows it, and an optimizer like SGD or Adam"
 
     def before_step(self, optimizer: Any, ids: Collection[int]) -> None:
         """`ids` are those of the optimizer's parameters."""
         if self.open:
             # An exception has ended the last step.
             self.forget()
+        if self.rows:
+            self.follow_rows(self.rows)
         if not self.is_wanted or self.matrices == [] or not OPTIMIZERS.match(type(optimizer).__name__):
             return
         if self.matrices is None:
-            self.held.update(ids)
-            self.calls += 1
-            if self.calls > STEPS:
-                self.begin()
+            self.prepare(ids)
         elif any(matrix.has_moved() for matrix in self.matrices):
-            self.begin()
+            self.make_sums()
         if own := [matrix for matrix in self.matrices or () if id(matrix.value) in ids]:
             self.open = own
             with self.stopwatch.running(own[0].sum.device, ("subtract", id(own[0]))):
                 for matrix in own:
                     matrix.sum.sub_(matrix.value.data)
+
+    def follow_rows(self, rows: Freshness) -> None:
+        rows.count_step()
+        if rows.is_due() and self.group.share(rows.have_repeated()):
+            self.stop(f"it has gone through its rows {PASSES} times, and would learn their noise", can_be_forced=True)
+
+    def prepare(self, ids: Collection[int]) -> None:
+        """Watches the first steps, and then begins if it may."""
+        self.held.update(ids)
+        self.calls += 1
+        if self.calls == 1:
+            self.state = "are not orthogonalized in their first steps"
+            if not self.is_forced:
+                modules = [] if self.weights.is_compiled or is_private() else list(self.weights.modules.values())
+                self.rows = Freshness(modules, self.earlier_steps)
+        if self.calls == STEPS // 2:
+            self.memory.note_steady(self.values())
+        if self.calls <= STEPS or (self.rows and not self.rows.has_watched_enough()):
+            return
+        if not self.values():
+            self.close()
+            self.state = "are not orthogonalized: the model has no wide hidden layer that could gain"
+        elif self.rows and not self.group.share(self.rows.is_seen()):
+            self.stop("its rows cannot be seen, so they may not be fresh", can_be_forced=True)
+        elif self.make_sums():
+            until = "as you have asked" if self.is_forced else "while its rows are fresh"
+            self.tell(f"are orthogonalized as in Muon, {until}; --no-orthogonalize switches that off for a new run")
 
     def after_step(self) -> None:
         if not (own := self.open):
@@ -150,21 +182,40 @@ class Orthogonalizer:
             matrix.forget()
         self.open = []
 
-    def begin(self) -> None:
-        self.matrices = []
-        values = [value for value in hidden_matrices(self.weights) if id(value) in self.held]
-        if not self.group.all(has_room(values)):
-            return self.stop("its device has too little free memory for that")
+    def values(self) -> list[Tensor]:
+        return [value for value in hidden_matrices(self.weights) if id(value) in self.held]
+
+    def make_sums(self) -> bool:
+        """Returns whether the device has room for them."""
+        self.matrices, values = [], self.values()
+        if not self.group.all(has_room(values, self.memory)):
+            self.stop("its device has too little free memory for that")
+            return False
         with torch.inference_mode(False):
             self.matrices = [Matrix(value, torch.zeros_like(value.data)) for value in values]
         for value in values[:1]:
-            # A device loads its kernels at their first use, which says nothing about the cost.
+            # A library loads its kernels at their first use, which says nothing about the cost.
             orthogonalized(value.data.new_ones(SIDE_MIN, SIDE_MIN))
+        return True
 
-    def stop(self, reason: str) -> None:
-        self.matrices = []
+    def stop(self, reason: str, can_be_forced: bool = False) -> None:
+        when = "no longer" if self.matrices else "not"
+        is_news = bool(self.matrices or self.values())
+        self.close()
+        self.state = f"are {when} orthogonalized, because {reason}" + "; --orthogonalize forces it" * can_be_forced
+        if is_news:
+            self.tell(self.state)
+
+    def close(self) -> None:
+        """Ends for good, and lets go of the model."""
+        if self.rows:
+            self.rows.close()
+        self.matrices, self.open, self.rows = [], [], None
+
+    def tell(self, state: str) -> None:
+        self.state = state
         if is_first_rank():
-            print(f"note: your script's steps are not orthogonalized, because {reason}", file=sys.stderr)
+            print(f"note: your script's steps {state}", file=sys.stderr)
 
 
 def hidden_matrices(weights: Weights) -> list[Tensor]:
@@ -186,9 +237,9 @@ def hidden_matrices(weights: Weights) -> list[Tensor]:
     ]
 
 
-def has_room(values: list[Tensor]) -> bool:
+def has_room(values: list[Tensor], memory: Memory) -> bool:
     """Whether each device can hold the sums of its matrices, and the copies of the largest one."""
     sizes: dict[torch.device, list[int]] = {}
     for value in values:
         sizes.setdefault(value.device, []).append(value.numel() * value.element_size())
-    return all(sum(own) + COPIES * max(own) <= MEMORY_SHARE * free_bytes(device) for device, own in sizes.items())
+    return all(sum(own) + COPIES * max(own) <= MEMORY_SHARE * memory.free(device) for device, own in sizes.items())

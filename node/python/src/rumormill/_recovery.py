@@ -10,7 +10,9 @@ from weakref import WeakSet
 
 import torch
 
+from ._held_out import HeldOut
 from ._observe import LossVariable
+from ._privacy import is_private
 
 # The node judges the median loss of this number of steps.
 WINDOW = 16
@@ -25,8 +27,9 @@ Loss = torch.Tensor | float
 class Losses:
     """The losses of the last steps. Those of a GPU stay there until a cut."""
 
-    def __init__(self) -> None:
-        self.is_watched = os.environ.get("RUMORMILL_WATCH") != "0"
+    def __init__(self, evaluations: HeldOut) -> None:
+        self.evaluations = evaluations
+        self.is_watched = os.environ.get("RUMORMILL_WATCH") != "0" and not is_private()
         # Whether a variable `loss` should fall.
         self.is_meaningful = not any(name in sys.modules for name in ENVIRONMENTS)
         self.is_logged, self.variable = False, LossVariable()
@@ -69,7 +72,7 @@ class Losses:
 
     def take(self) -> Callable[[], dict[str, Any]]:
         """Returns a function that makes the keys of a report. That one waits for the device."""
-        window, held_out = list(self.window), list(self.held_out) if self.is_watched else []
+        window, named = list(self.window), list(self.held_out)
         is_judged = self.is_watched and (self.is_meaningful or self.is_logged)
         restored = self.restored if self.restored and len(self.restored) == RESTORED else []
         self.restored, agreed, self.agreed = None if restored else self.restored, self.agreed, []
@@ -81,7 +84,13 @@ class Losses:
             finite = [loss for loss in losses if loss is not None]
             mean = sum(loss / len(finite) for loss in finite) if finite else None
             judged = {"losses": losses, "restored": numbers(restored), "agreed": numbers(agreed)} if is_judged else {}
-            return judged | {"loss": mean, "held_out": numbers(held_out)}
+            held_out, evaluations = numbers(named), self.evaluations
+            if mean is not None and (self.is_meaningful or self.is_logged):
+                evaluations.training = mean
+            for loss in held_out:
+                evaluations.note(math.nan if loss is None else loss)
+            shown = {"loss": None if is_private() else mean, "evaluation": evaluations.last}
+            return judged | shown | {"held_out": held_out if self.is_watched else []}
 
         return keys
 

@@ -60,8 +60,12 @@ def download(numbers: torch.Tensor, value: torch.Tensor) -> torch.Tensor:
     return numbers.copy_(value if value.dtype == numbers.dtype else value.cpu())
 
 
-def raw(value: torch.Tensor) -> bytes | memoryview:
+def raw(value: torch.Tensor) -> bytearray:
     """A tensor's bytes."""
     dense = value.to_dense() if value.is_sparse else whole(value)
-    flat = dense.detach().reshape(-1).to("cpu", copy=True, memory_format=torch.contiguous_format)
-    return flat.view(torch.uint8).numpy().data if value.numel() else b""
+    # `numpy()` fails if PyTorch is older than the installed NumPy.
+    own = bytearray(dense.numel() * dense.element_size())
+    if own:
+        flat = dense.detach().reshape(-1).to("cpu", copy=True, memory_format=torch.contiguous_format)
+        torch.frombuffer(own, dtype=torch.uint8).copy_(flat.view(torch.uint8))
+    return own

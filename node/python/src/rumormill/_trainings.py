@@ -8,6 +8,7 @@ from weakref import WeakSet
 
 import torch
 
+from ._held_out import HeldOut
 from ._link import Alone, Link
 from ._member import Member
 from ._steps import open_calls
@@ -70,6 +71,11 @@ class Trainings:
         self.is_deferred, self.has_others = False, False
         # The calls of `step` that are under way, one within the other.
         self.depth = 0
+        # Whether the node has had the last line of the present training, although that goes on.
+        self.has_left = False
+        self.evaluations = HeldOut()
+        if link:
+            self.evaluations.listen()
 
     @property
     def member(self) -> Member | None:
@@ -80,7 +86,9 @@ class Trainings:
         training = self.replace(weights)
         self.is_deferred, skipped, self.skipped = False, self.skipped, 0
         try:
-            training.member = Member(weights, training.writes, self.link, training.group, is_within_loop, skipped)
+            training.member = Member(
+                weights, training.writes, self.link, training.group, self.evaluations, is_within_loop, skipped
+            )
         except Alone:
             training.writes.begin()
         self.run._member = training.member
@@ -93,6 +101,7 @@ class Trainings:
         if self.present and self.link:
             self.link.close()
         self.present = None
+        self.evaluations.close()
 
     def end(self, has_next: bool = False) -> None:
         """Leaves the present run, without its last steps."""
@@ -103,8 +112,9 @@ class Trainings:
             self.present, has_others, self.has_others = None, self.has_others, False
             if training.member:
                 training.member.close(has_next=has_next, has_others=has_others)
-            elif self.link and not self.is_deferred:
+            elif self.link and not (self.is_deferred or self.has_left):
                 self.link.say("farewell", weights="alone", next=has_next)
+            self.has_left = False
 
     def before_step(self, optimizer: Optimizer) -> None:
         training = self.present
@@ -132,6 +142,9 @@ class Trainings:
         training.steps += not self.depth
         if training.member:
             training.member.after_step(optimizer, loss)
+            if training.member.is_dismissed and not self.depth:
+                training.member.close()
+                training.member, self.run._member, self.has_left = None, None, True
         elif not self.depth:
             training.writes.note()
 
@@ -175,6 +188,7 @@ class Trainings:
         """Ends the present training, and makes the next one, still without a run."""
         before = self.present
         self.end(has_next=True)
+        self.evaluations.begin_training()
         self.run._member = None
         self.present = training = Training(weights)
         if before:

@@ -15,6 +15,7 @@ import torch
 from ._device import idle_time
 from ._fragments import Fragments
 from ._member import Member
+from ._privacy import is_private
 from ._tensors import whole
 from ._trainings import Trainings
 from ._weights import Weights
@@ -68,13 +69,15 @@ class Trial:
             waited_s = trainings.link.waited_s - training.member.waited_at_start_s if trainings.link else 0
             script_s = time.perf_counter() - (self.began or time.perf_counter()) - self.own_s - waited_s
             findings = [*describe(training.weights), *examine(training.member, training.weights)]
+            seconds, length = None, training.member.facts().length
             if self.steps:
+                seconds = length and max(script_s, 0) / self.steps * length
                 step_ms, added_ms = (1000 * max(seconds, 0) / self.steps for seconds in (script_s, self.own_s))
                 text = f"a step takes {step_ms:.1f} ms, and rumormill adds {added_ms:.1f} ms, in {self.steps} steps"
                 findings.append(("time", True, text))
             if trainings.link:
                 with open(self.path, "w") as file:
-                    json.dump(findings, file)
+                    json.dump({"findings": findings, "seconds": seconds}, file)
             training.group.all(True)
         sys.stdout.flush()
         sys.stderr.flush()
@@ -93,7 +96,7 @@ def describe(weights: Weights) -> Iterator[Finding]:
     yield (
         "model",
         True,
-        f"{weights.name}: {counts}, {len(weights.buffers)} buffers, {len(weights.fixed)} frozen tensors",
+        f"{weights.name}: {counts}, {len(weights.buffers)} buffers, {len(weights.fixed_names)} frozen tensors",
     )
 
 
@@ -107,10 +110,13 @@ def examine(member: Member, weights: Weights) -> Iterator[Finding]:
         yield "length", False, "the length of the loop cannot be read; give the run --max-steps"
     else:
         yield "length", True, f"the loop has about {facts.length:,} steps"
-    if facts.sees_loss:
+    if is_private():
+        yield "loss", True, "it stays on this machine, because of Opacus"
+    elif facts.sees_loss:
         yield "loss", True, "it is seen"
     else:
         yield "loss", False, "it is not seen, so nothing guards against divergence; call the variable `loss`"
+    yield "optimizer", True, f"its steps {facts.orthogonalizing}"
     host, device = (f"{size / 1e6:,.1f} MB" for size in (facts.host_bytes, facts.device_bytes))
     yield "memory", True, f"the node and the script need about {host} more, and the device {device}"
 

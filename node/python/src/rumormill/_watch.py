@@ -1,6 +1,7 @@
 """Looks for a script's mistakes."""
 
 import random
+import secrets
 import sys
 import zlib
 
@@ -8,9 +9,10 @@ import numpy as np
 import torch
 
 from ._observe import Minibatch
+from ._privacy import is_private
 from ._weights import Weights
 
-# Libraries such as rich draw a few random numbers when they are imported. A split needs more.
+# Libraries such as rich draw a few of Python's random numbers when they are imported. A split needs more.
 FEW = 8
 
 
@@ -25,12 +27,13 @@ class Watch:
     def count_step(self) -> None:
         self.minibatch.close()
         self.hash, self.steps = self.minibatch.hash or self.hash, self.steps + 1
-        if is_watched(self.steps):
+        if is_watched(self.steps) and not is_private():
             self.minibatch = Minibatch([] if self.weights.is_compiled else list(self.weights.modules.values()))
 
     def check_unshared(self, rounds: int, is_last: bool) -> None:
-        if (is_last or is_watched(rounds)) and not self.has_warned:
-            self.has_warned = warn(self.weights.unshared_change())
+        if is_last or (is_watched(rounds) and not self.has_warned):
+            note = self.weights.unshared_change(is_whole=is_last)
+            self.has_warned = self.has_warned or warn(note)
 
 
 class Seeds:
@@ -42,16 +45,24 @@ class Seeds:
 
     @classmethod
     def take_over(cls, member: int, step: int) -> int:
-        """Gives each member other random numbers from now on. Returns a hash of the script's seeds, never zero."""
+        """Gives each member other random numbers from now on. Returns a hash of the script's seeds, or zero."""
+        if is_private():
+            # Whoever knows the seed of the noise can subtract it.
+            cls.reseed(secrets.randbits(128))
+            return 0
         if torch.initial_seed() != cls.given:
             # A generator that the script has never used has a random seed at each member.
             python, numpy = random.getstate()[1], np.random.get_state(legacy=False)["state"]
-            used = python[:4] * (FEW < python[-1] < 624), numpy["key"][:4].tolist() * (FEW < numpy["pos"] < 623)
+            used = python[:4] * (FEW < python[-1] < 624), numpy["key"][:4].tolist() * (numpy["pos"] < 623)
             cls.hash = zlib.crc32(repr((torch.initial_seed(), used)).encode()) % 0xFFFF + 1
-        random.seed(f"{int(torch.randint(1 << 31, (), device='cpu'))} {member} {step}")
+        cls.reseed(f"{int(torch.randint(1 << 31, (), device='cpu'))} {member} {step}")
+        return cls.hash
+
+    @classmethod
+    def reseed(cls, seed: int | str) -> None:
+        random.seed(seed)
         np.random.seed(random.getrandbits(32))
         cls.given = torch.manual_seed(random.getrandbits(63)).initial_seed()
-        return cls.hash
 
     @classmethod
     def are_given(cls) -> bool:

@@ -4,13 +4,14 @@
 * *Dormant* parameters are frozen, but the script may train them later. They come first among the trained ones.
 * *Buffers*, such as the statistics of BatchNorm, travel whole. Matrices do so only if they are small.
 * A *copy* of the model that no optimizer holds, such as an average of its weights, is the member's own affair.
-* All others are *fixed*. They must be the same at all members, and only exports need them.
+* All others are *fixed*. They must begin the same at all members, and only exports need them. If a script changes
+  one, such as a codebook, its member's export has its last values.
 """
 
 import hashlib
 import os
 from bisect import bisect_right
-from collections.abc import Iterable, Iterator, Mapping, MutableMapping, Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from itertools import accumulate
 from typing import Any
 from weakref import WeakValueDictionary
@@ -49,6 +50,9 @@ class Weights:
         # Whether the script has dropped the model, and whether it trains a tensor that is fixed.
         self.is_inspected, self.is_dropped, self.has_thawed = False, False, False
         self.are_all, self.last_frozen = are_all, 0
+        # The file with the fixed tensors for exports, and a checksum of each that it has.
+        self.fixed_path: str | None = None
+        self.checksums: dict[str, int] = {}
         self.classify(are_all)
 
     def classify(self, are_all: bool = False, is_of_protocol_20: bool = False) -> None:
@@ -90,12 +94,14 @@ class Weights:
         self.starts = [0, *accumulate(self.sizes)]
         # The number of tensors that the run does not train yet.
         self.asleep = len(self.dormant)
+        self.fixed_ids = {id(value) for value in self.fixed.values() if value.numel()}
+        self.fixed_names = list(self.fixed)
         self.samples = {name: _fixed.sample(value) for name, value in {**self.fixed, **self.dormant}.items()}
 
     def sort(self, tensors: dict[str, torch.Tensor], active: set[int], dormant: set[int], buffers: set[int]) -> None:
         self.dormant: dict[str, torch.Tensor] = {}
         self.trained: dict[str, torch.Tensor] = {}
-        self.fixed: MutableMapping[str, torch.Tensor] = {}
+        self.fixed: dict[str, torch.Tensor] = {}
         self.buffers: dict[str, int] = {}
         self.tied: dict[str, str] = {}
         first_names: dict[int, str] = {}
@@ -171,7 +177,8 @@ class Weights:
     def note_start(self) -> None:
         """Notes that the run has begun. Dormant parameters have its numbers, and the script may free fixed tensors."""
         self.samples |= {name: _fixed.sample(value) for name, value in self.dormant.items()}
-        self.fixed = WeakValueDictionary(self.fixed)
+        # Even a weak reference would keep `Module.to` from moving a quantized tensor.
+        self.fixed = {}
 
     def drop(self, keeps_copy: bool) -> None:
         """Lets go of all tensors. A copy on the CPU may stand in for the shared ones."""
@@ -186,7 +193,16 @@ class Weights:
         self.asleep = min(self.asleep, bisect_right(self.starts, frozen) - 1)
 
     def check_thawed(self) -> None:
-        self.has_thawed |= any(self.is_trained(value) and value.numel() for value in self.fixed.values())
+        if held := self.held & self.fixed_ids:
+            parameters = (value for module in self.modules.values() for value in module.parameters())
+            self.has_thawed |= any(value.requires_grad and id(value) in held for value in parameters)
+
+    def export_fixed(self, fixed: Mapping[str, torch.Tensor], path: str) -> str | None:
+        """Writes the file for exports. Returns a note if it lacks something."""
+        if not self.is_sharded and path != os.devnull:
+            self.fixed_path = path
+            self.checksums = {name: _fixed.checksum(value) for name, value in _fixed.exported(fixed).items()}
+        return _fixed.export(fixed, self.tied, path)
 
     def copy(self) -> list[torch.Tensor]:
         """The tensors that the run trains, and the buffers."""
@@ -247,18 +263,25 @@ class Weights:
         pairs = list(self.parts(numbers))[: len(self.trained)]
         return all(torch.allclose(whole(value).cpu(), part.to(value.dtype), 1e-4, 1e-5) for value, part in pairs)
 
-    def unshared_change(self) -> str | None:
-        """A note if the script changes a tensor that it does not train."""
-        asleep = {
-            name: value for name, value in list(self.dormant.items())[: self.asleep] if not self.is_trained(value)
-        }
-        state = self.state() if len(self.samples) > len(self.dormant) else {}
-        fixed = {name: value for name, value in state.items() if name in self.samples and name not in self.dormant}
-        unshared = {name: value for name, value in fixed.items() if not self.is_trained(value)} | asleep
+    def unshared_change(self, is_whole: bool) -> str | None:
+        """A note if the script changes a tensor that it does not train.
+
+        If the comparison `is_whole`, the file for exports gets such changes. Otherwise it looks only at samples.
+        """
+        state = self.state() if self.fixed_names else {}
+        fixed = {name: state[name] for name in self.fixed_names if name in state}
+        unshared = fixed | dict(list(self.dormant.items())[: self.asleep])
+        unshared = {name: value for name, value in unshared.items() if not self.is_trained(value)}
         names = [name for name, value in unshared.items() if _fixed.sample(value) != self.samples[name]]
-        return (
-            f"no optimizer trains {listed(names)}, so their changes are neither shared nor exported" if names else None
-        )
+        if is_whole and self.fixed_path and len(fixed) == len(self.fixed_names):
+            changed = [name for name, before in self.checksums.items() if _fixed.checksum(fixed[name]) != before]
+            if changed:
+                self.export_fixed(fixed, self.fixed_path)
+            names += [name for name in changed if name in unshared and name not in names]
+        if not names:
+            return None
+        fate = "your export has your own" if self.checksums.keys() >= set(names) else "exports lack them"
+        return f"no optimizer trains {listed(names)}, so each member keeps its changes to itself, and {fate}"
 
 
 def copies_among(layers: list[torch.nn.Module], held: set[int]) -> set[int]:

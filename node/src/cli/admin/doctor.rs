@@ -1,6 +1,8 @@
 //! `rumormill doctor`: checks what a node needs from its machine and its network.
 
+mod comparison;
 mod finding;
+mod sandbox;
 mod script;
 mod survey;
 
@@ -15,6 +17,7 @@ use libp2p::{Multiaddr, PeerId};
 use crate::cli::which_run::existing_directory;
 use crate::config::address;
 use crate::config::run_file::RunFile;
+use crate::console::{refuse_if, usage};
 use crate::daemon::report::api::{Answer, Request};
 use crate::daemon::report::control::ask;
 use crate::daemon::runtime;
@@ -60,30 +63,33 @@ pub(crate) struct DoctorArgs {
     /// Address of a node to try
     #[arg(long, value_name = "ADDRESS", value_parser = address::parse)]
     pub peer: Vec<Multiaddr>,
-    /// Compare with another machine, by the code in the last line of `rumormill doctor` there
-    #[arg(long, value_name = "CODE", value_parser = Findings::from_code)]
-    compare: Option<Findings>,
+    /// With a script: run it alone, as one member and as two, and compare their held-out losses. With a code from the last line of
+    /// `rumormill doctor` on another machine: compare with that machine
+    #[arg(long, value_name = "CODE", value_parser = Findings::from_code, num_args = 0..=1)]
+    compare: Option<Option<Findings>>,
     /// A training script to try for a few rounds, such as -- python train.py
-    #[arg(last = true, value_name = "SCRIPT", conflicts_with_all = ["compare", "peer"])]
+    #[arg(last = true, value_name = "SCRIPT", conflicts_with = "peer")]
     script: Vec<String>,
 }
 
 /// Runs the command.
 pub(crate) fn run(args: &DoctorArgs) -> Result<u8> {
+    if !args.script.is_empty() {
+        return match args.compare {
+            None => script::try_out(&args.script)?.print(),
+            Some(None) => comparison::compare(&args.script),
+            Some(Some(_)) => Err(usage("--compare takes a code or a script, not both")),
+        };
+    }
+    refuse_if(
+        matches!(args.compare, Some(None)),
+        "--compare needs a script, as in `--compare -- python train.py`, or the code of another machine",
+    )?;
     let mut problems = 0;
     let mut tell = |about: &str, finding: Finding| {
-        let (mark, text) = match &finding {
-            Ok(text) => ("ok", text),
-            Err(text) => ("PROBLEM", text),
-        };
         problems |= u8::from(finding.is_err());
-        crate::console::print(&format!("{mark:<8} {about:<14} {text}\n"))
+        finding::print(about, &finding)
     };
-    if !args.script.is_empty() {
-        let found = script::try_out(&args.script)?;
-        found.into_iter().try_for_each(|(about, finding)| tell(&about, finding))?;
-        return Ok(problems);
-    }
     let file = args.run.exists().then(|| RunFile::read(&args.run));
     let directory = match (&args.data_dir, &file) {
         (Some(directory), _) => directory.clone(),
@@ -119,7 +125,7 @@ pub(crate) fn run(args: &DoctorArgs) -> Result<u8> {
         for address in &args.peer {
             tell("node", node(address).await)?;
         }
-        let Some(other) = &args.compare else { return anyhow::Ok(()) };
+        let Some(Some(other)) = &args.compare else { return anyhow::Ok(()) };
         survey.compare(other).into_iter().try_for_each(|(about, finding)| tell(about, finding))?;
         if other.running {
             tell("other node", any_node(&other.addresses).await)?;

@@ -107,7 +107,7 @@ const MONITORING: &[Topic] = &[
     topic(
         "doctor",
         "Check this machine and its network, or try a script",
-        &["--peer 192.0.2.7:4001", "-- python train.py"],
+        &["--peer 192.0.2.7:4001", "-- python train.py", "--compare -- python train.py"],
     ),
     topic("verify", "Replay a node's log, and check every signature", &["a"]),
 ];
@@ -183,7 +183,7 @@ pub(super) const FLAG_GROUPS: [(&str, &str); 11] = [
     ),
     (
         "Training",
-        "task model from method rounds seconds step decay-from batch local-steps group no-overlap no-orthogonalize seed name",
+        "task model from method rounds seconds step decay-from batch local-steps group no-overlap orthogonalize no-orthogonalize seed name",
     ),
     (
         "Network",

@@ -43,7 +43,7 @@ impl TimedLearner {
 /// What a line of a script means during the run.
 pub fn event_of(said: Said) -> ScriptEvent {
     match said {
-        Said::Trained(steps) => ScriptEvent::Trained(steps),
+        Said::Trained(cut) => ScriptEvent::Trained(cut.steps),
         Said::Agreed => ScriptEvent::Looks,
         Said::Progress(stated) => ScriptEvent::GoesOn(stated.into()),
         Said::Exits => ScriptEvent::Exits,
@@ -68,6 +68,10 @@ impl WeightFile for Link {
 impl ScriptLink for Link {
     fn can_overlap(&self) -> bool {
         self.0.description.can_overlap()
+    }
+
+    fn can_go_on_alone(&self) -> bool {
+        self.0.may_go_on_alone()
     }
 
     fn send(&mut self, order: Order) {
@@ -113,6 +117,14 @@ impl ScriptLink for Link {
                  differently, or inputs that they scale differently"
             ),
             News::Unfit(unfit, rounds) => warn_of(&unfit, rounds),
+            News::Outgrown(Unfit { tensor, limit }) => {
+                let problem = format!(
+                    "{tensor:?} of your script keeps growing beyond ±{}, which a run cannot hold",
+                    limit.unwrap_or(f32::MAX)
+                );
+                say!("warning: {problem}; your script goes on alone, and keeps its own result");
+                self.0.outgrown.get_or_init(|| problem);
+            }
             News::NotDue => self.0.fail(
                 "your script sends a line that is not due; see program-protocols.md in the manual"
                     .into(),

@@ -3,6 +3,7 @@
 pub(crate) mod address_book;
 mod bans;
 pub(super) mod budget;
+pub(crate) mod features;
 pub(crate) mod friends;
 pub(crate) mod names;
 pub(crate) mod other_runs;

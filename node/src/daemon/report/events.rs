@@ -15,12 +15,14 @@ use crate::daemon::report::summary::RunLength;
 use crate::storage::identity::name_of;
 
 impl Reports {
-    /// Tells the user about an event of the protocol.
+    /// Tells the user about an event of the protocol. `held_out` is the last evaluation of the
+    /// node's script.
     pub(crate) fn log_event(
         &mut self,
         protocol: &Protocol,
         names: &Names,
         age: Duration,
+        held_out: Option<f64>,
         event: &Event,
     ) {
         match event {
@@ -53,7 +55,7 @@ impl Reports {
                     debug!(round = round.0, ?plan, "ended");
                 }
                 self.weigh(protocol, *round);
-                let news = protocol.manifest().has_references().then(|| self.told.news(protocol, names));
+                let news = protocol.manifest().has_references().then(|| self.told.news(protocol, names, held_out));
                 for (text, is_warning) in news.unwrap_or_default() {
                     if is_warning { self.tell_once(&text) } else { info!("{text}") }
                 }

@@ -136,13 +136,19 @@ pub(super) struct Told {
     ended: BTreeSet<NodeId>,
     /// The members that were named as slow, and the credits since which speeds are compared.
     slow: (BTreeSet<NodeId>, Vec<Credit>),
-    estimate: super::worth::Estimate,
+    facts: super::facts::Schedule,
     uncounted: super::uncounted::Watch,
 }
 
 impl Told {
     /// What is new after a round, and whether it is a warning. A member that comes and goes for one reason gets only one.
-    pub(super) fn news(&mut self, protocol: &Protocol, names: &Names) -> Vec<(String, bool)> {
+    /// `held_out` is the last evaluation of this node's script.
+    pub(super) fn news(
+        &mut self,
+        protocol: &Protocol,
+        names: &Names,
+        held_out: Option<f64>,
+    ) -> Vec<(String, bool)> {
         let (state, mut news) = (protocol.state(), Vec::new());
         for (origin, member) in state.roster().ids() {
             let (attended, told) = (state.attendance_of(origin), self.members.get(member).copied());
@@ -167,8 +173,11 @@ impl Told {
         news.extend(self.of_lengths(protocol, names));
         news.extend(self.uncounted.news(protocol, names, std::time::Instant::now()));
         news.extend(self.of_speeds(protocol, names).into_iter().map(|text| (text, false)));
-        let of_the_run =
-            [self.of_a_hold(state), self.of_thin_rounds(state), self.estimate.news(protocol)];
+        let of_the_run = [
+            self.of_a_hold(state),
+            self.of_thin_rounds(state),
+            self.facts.news(protocol, names, held_out),
+        ];
         news.extend(of_the_run.into_iter().flatten().map(|text| (text, false)));
         news
     }

@@ -137,7 +137,10 @@ impl Command for Join {
             return Ok(Preparation::Node);
         }
         stages.enter(Stage::Starting);
-        let script = ScriptCommand { place, ..ScriptCommand::new(words, args.options.json) };
+        let script = ScriptCommand {
+            place,
+            ..ScriptCommand::new(words, &args.settings.inputs, args.options.json)
+        };
         Ok(with_script(&member.plan, script))
     }
 

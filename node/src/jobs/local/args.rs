@@ -84,6 +84,9 @@ pub(crate) struct LocalArgs {
     /// Run every node as a child process instead of a task
     #[arg(long)]
     pub processes: bool,
+    /// Let the script train alone, for `doctor --compare`
+    #[arg(long, hide = true, requires = "script")]
+    pub without_run: bool,
     /// Give up after this number of seconds [default: 900, plus three times the expected time; none for scripts]
     #[arg(long)]
     pub timeout: Option<f64>,

@@ -64,11 +64,17 @@ impl Command for Local {
         let count = self.topology.node_count();
         Ok(Preparation::Scripts(Box::new(ScriptCommand {
             count,
-            ..ScriptCommand::new(words, self.args.json)
+            ..ScriptCommand::new(words, &self.args.run.inputs, self.args.json)
         })))
     }
 
     fn find_run(&mut self, sessions: &[Arc<Session>], _: Time, _: &Remote) -> Result<Found> {
+        if self.args.without_run {
+            for session in sessions {
+                session.dismiss();
+            }
+            return Ok(Found::Alone);
+        }
         // Scripts that differ in their first training are an error, which the run's plan names.
         let is_later = std::mem::replace(&mut self.has_trained, true);
         Ok(if is_later { scripts::find_run(&self.args, sessions) } else { Found::Run })

@@ -51,7 +51,8 @@ impl Results {
         if !keeper.is_kept() && args.export.is_none() {
             say!("this model is large, so only --export FOLDER would keep it");
         }
-        Results { folder: keeper.new_folder(), keeper }
+        let folder = if crate::script::is_trial() { None } else { keeper.new_folder() };
+        Results { folder, keeper }
     }
 
     pub(super) fn path(&self) -> Option<&Path> {

@@ -172,6 +172,11 @@ fn in_manifest(args: &RunArgs, defaults: &RunArgs, run: &Manifest) -> Option<Dif
             "orthogonalize = true",
         ),
         differs(
+            "orthogonalize",
+            (args.inputs.orthogonalize && !run.orthogonalizes()).then_some("given"),
+            "no orthogonalized steps",
+        ),
+        differs(
             "evaluations",
             args.evaluations,
             run.black_box.as_ref().map_or(0, |own| own.evaluations),

@@ -73,8 +73,9 @@ impl Share {
 impl Command for Share {
     fn prepare(&mut self, _: &Remote) -> Result<Preparation> {
         let args = &self.args;
+        let inputs = &args.settings.inputs;
         let script =
-            |run| ScriptCommand::new(args.settings.inputs.training_script(run), args.options.json);
+            |run| ScriptCommand::new(inputs.training_script(run), inputs, args.options.json);
         if args.run.exists() || args.train_on {
             revision::go_on(args, &newest(args)?)?;
             let plan = newest(args)?;

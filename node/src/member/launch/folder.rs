@@ -15,6 +15,7 @@ use crate::member::directory::{check_owner, check_run_file, keep_run_file, share
 use crate::member::options::Options;
 use crate::member::replay::Replayed;
 use crate::member::rows;
+use crate::script::Session;
 use crate::storage::file::write_atomically_with;
 use crate::storage::identity::Identity;
 use crate::storage::log::{self, LOG_NAME, Logged, Store, StoreError, Sync};
@@ -83,14 +84,20 @@ pub(super) fn open_log(
     Ok(OpenLog { store, entries, source, instance })
 }
 
+/// Keeps the tensors that only exports need. A script that changes them writes them anew at its end.
+pub(super) fn keep_fixed(session: &Session, directory: &Path) -> Result<()> {
+    let Some(fixed) = &session.fixed else { return Ok(()) };
+    write_atomically_with(&directory.join(FIXED_NAME), |file| {
+        Ok(std::io::copy(&mut std::fs::File::open(fixed)?, file).map(drop)?)
+    })
+}
+
 /// Keeps the run's file, what other nodes may fetch, and what exports and later starts need.
 pub(super) fn keep_files(plan: &Launch, prepared: &Prepared) -> Result<()> {
     let Launch { file, directory, shares_data, .. } = plan;
     keep_run_file(directory, file)?;
-    if let Some(fixed) = prepared.task.script().and_then(|session| session.fixed.as_ref()) {
-        write_atomically_with(&directory.join(FIXED_NAME), |file| {
-            Ok(std::io::copy(&mut std::fs::File::open(fixed)?, file).map(drop)?)
-        })?;
+    if let Some(session) = prepared.task.script() {
+        keep_fixed(session, directory)?;
     }
     // Only files that fit the run replace the last copy.
     let shared = match (shares_data, file.run.has_own_rows()) {

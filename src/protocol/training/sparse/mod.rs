@@ -254,7 +254,6 @@ impl Method for SparseTraining {
             round: Round(self.rounds),
             stalled: self.worker.stalled.as_deref(),
             awaited_fits: self.model.awaited_fits,
-            orthogonalized: self.worker.orthogonalized,
             stats: &self.worker.stats,
         }
     }

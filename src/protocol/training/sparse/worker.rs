@@ -88,8 +88,6 @@ pub(super) struct Worker {
     pub(super) is_on: bool,
     pub(super) stalled: Option<String>,
     pub(super) stats: Stats,
-    /// The number of parameters in which its script orthogonalizes its steps.
-    pub(super) orthogonalized: u64,
     task: Option<Task>,
     /// The first round that this node has not begun, and the last height of which it may have signed what it does not remember.
     next_round: u64,
@@ -443,9 +441,6 @@ impl Worker {
             self.pace.time_steps(&trained, until.since(since).as_secs_f64() - self.pace.overhead_s);
             (until, self.pace.overhead_s)
         };
-        if let Some(own) = own_loop.filter(|_| trained.steps > 0) {
-            self.orthogonalized = own.orthogonalized;
-        }
         self.script.note_round(own_loop.and_then(|own| own.progress));
         if has_scripts && agreed.sparse.overlap {
             if trained.steps > 0 || trained.record.is_some() {

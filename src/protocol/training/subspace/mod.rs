@@ -269,7 +269,6 @@ impl Method for SubspaceTraining {
             round: Round(self.rounds.closed),
             stalled: self.worker.stalled.as_deref(),
             awaited_fits: self.rounds.awaited_fits,
-            orthogonalized: 0,
             stats: &self.stats,
         }
     }

@@ -1,65 +1,76 @@
-//! `doctor -- COMMAND`: tries a training script for a few rounds, with a real node and without a friend.
-//!
-//! The script works in a mirror of the working directory, so it overwrites none of the user's files. The Python package measures it.
+//! `doctor -- COMMAND`: tries a training script for a few rounds, with a real node and without a
+//! friend. The Python package measures it.
 
-use std::fs::File;
-use std::process::{Command, Stdio};
+use anyhow::Result;
+use serde::Deserialize;
 
-use anyhow::{Context, Result};
+use super::finding::{self, Finding};
+use super::sandbox::{Sandbox, last_lines};
+use crate::script::TRIAL;
 
-use super::finding::Finding;
-use crate::script::{TRIAL, mirror, process};
-
-/// Number of lines that are shown of a script that has failed.
+/// Number of lines that are shown of each stream of a script that has failed.
 const LAST_LINES: usize = 12;
 
-/// What the trial has found, each with its topic.
-pub(super) fn try_out(words: &[String]) -> Result<Vec<(String, Finding)>> {
-    let folder = process::new_folder()?;
-    let path = |name: &str| folder.path().join(name);
-    let here = std::env::current_dir().context("cannot find the working directory")?;
-    let mirror = mirror::make(&here, &path("mirror"), folder.path())
-        .context("cannot copy the working directory; set TMPDIR")?;
-    let log = File::create(path("log"))?;
+/// What `_trial.py` writes.
+#[derive(Deserialize)]
+struct Report {
+    /// What was checked, whether it is fine, and a sentence.
+    findings: Vec<(String, bool, String)>,
+    seconds: Option<f64>,
+}
+
+/// What a trial has found.
+pub(super) struct Trial {
+    findings: Vec<(String, Finding)>,
+    warnings: Vec<String>,
+    /// Whether the script has taken all steps of the trial as a member.
+    pub(super) has_come_through: bool,
+    /// About how long all its steps would take, if its length can be read.
+    pub(super) seconds: Option<f64>,
+}
+
+pub(super) fn try_out(words: &[String]) -> Result<Trial> {
+    let sandbox = Sandbox::new()?;
     say!("trying the script for a few rounds, in a copy of this folder…");
-    Command::new(std::env::current_exe().context("cannot find this program")?)
-        .args([
-            "share",
-            "--members=1",
-            "--no-page",
-            "--no-mdns",
-            "--listen=127.0.0.1:0",
-            "--log=warn",
-        ])
-        .args(["--run".into(), path("run.toml"), "--data-dir".into(), path("node"), "--".into()])
-        .args(words)
-        .env(TRIAL, path("report"))
-        .env(mirror::VARIABLE, path("mirror"))
-        .env_remove("RUMORMILL_RELAY")
-        .env_remove("RUMORMILL_PEER")
-        .envs(process::has_environment(&here).then_some(("UV_NO_SYNC", "1")))
-        .env("PWD", &mirror)
-        .current_dir(mirror)
-        .stdin(Stdio::null())
-        .stdout(log.try_clone()?)
-        .stderr(log)
-        .status()
-        .context("cannot start a node")?;
-    let log = String::from_utf8_lossy(&std::fs::read(path("log"))?).into_owned();
-    let lines = Vec::from_iter(log.lines().filter(|line| !line.starts_with("rumormill join")));
-    let mut found = vec![("rumormill".into(), Ok(env!("CARGO_PKG_VERSION").into()))];
-    let report = std::fs::read(path("report")).ok();
-    let Some(report) =
-        report.and_then(|json| serde_json::from_slice::<Vec<(String, bool, String)>>(&json).ok())
-    else {
-        let last = &lines[lines.len().saturating_sub(LAST_LINES)..];
-        let text = format!("it has not come through; its last lines are:\n  {}", last.join("\n  "));
-        found.push(("script".into(), Err(text)));
-        return Ok(found);
+    let printed = sandbox.run(words, |command| {
+        command.args(["share", "--members=1", "--no-mdns", "--listen=127.0.0.1:0"]);
+        command.arg("--run").arg(sandbox.path("run.toml"));
+        command.arg("--data-dir").arg(sandbox.path("node"));
+        command.env(TRIAL, sandbox.path("report"));
+    })?;
+    let json = std::fs::read(sandbox.path("report")).unwrap_or_default();
+    let report = serde_json::from_slice::<Report>(&json).ok();
+    let mut trial = Trial {
+        findings: vec![("rumormill".into(), Ok(env!("CARGO_PKG_VERSION").into()))],
+        warnings: printed.warnings().into_iter().map(String::from).collect(),
+        has_come_through: report.is_some(),
+        seconds: report.as_ref().and_then(|report| report.seconds),
     };
-    let finding = |(about, is_fine, text)| (about, if is_fine { Ok(text) } else { Err(text) });
-    found.extend(report.into_iter().map(finding));
-    let warnings = lines.iter().filter_map(|line| line.strip_prefix("warning: "));
-    found.extend(warnings.map(|text| ("warning".into(), Ok(text.into()))));
-    Ok(found)
+    match report {
+        Some(report) => {
+            for (about, is_fine, text) in report.findings {
+                trial.findings.push((about, if is_fine { Ok(text) } else { Err(text) }));
+            }
+        }
+        None => {
+            let last = last_lines(&printed.out, LAST_LINES) + &last_lines(&printed.err, LAST_LINES);
+            let text = format!("it has not come through; its last lines are:{last}");
+            trial.findings.push(("script".into(), Err(text)));
+            trial.warnings.clear();
+        }
+    }
+    Ok(trial)
+}
+
+impl Trial {
+    /// Prints it, and returns the exit code.
+    pub(super) fn print(&self) -> Result<u8> {
+        for (about, found) in &self.findings {
+            finding::print(about, found)?;
+        }
+        for warning in &self.warnings {
+            finding::print_line("WARNING", "script", warning)?;
+        }
+        Ok(self.findings.iter().any(|(_, found)| found.is_err()).into())
+    }
 }

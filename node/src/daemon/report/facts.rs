@@ -1,0 +1,118 @@
+//! What a run of scripts has measured about itself: whose steps count, how loaded its links are,
+//! and the held-out loss of this node's script. Only a comparison can say what the run gains.
+
+use rumormill::data::listed;
+use rumormill::protocol::Protocol;
+use rumormill::run::credit::Credit;
+use rumormill::sparse::settings::ENDLESS_STEPS;
+
+use crate::daemon::peers::names::Names;
+
+/// The rounds until the first line, once the number of members has changed.
+const ROUNDS: u64 = 16;
+
+/// Each further line comes after this multiple of the rounds of the last one.
+const GROWTH: u64 = 8;
+
+/// The facts of one line.
+struct Facts {
+    /// Each member's name and its steps that have counted since the members last changed.
+    steps: Vec<(String, u64)>,
+    /// The time in which a member could send a byte per parameter to all others, as a part of the
+    /// run's time. `None` while either is unknown.
+    load: Option<f64>,
+    held_out: Option<f64>,
+}
+
+impl Facts {
+    fn sentence(&self) -> Option<String> {
+        let all: u64 = self.steps.iter().map(|(_, steps)| steps).sum();
+        if all == 0 {
+            return None;
+        }
+        let share = |(name, steps): &(String, u64)| {
+            format!("{name} {:.0} %", 100.0 * *steps as f64 / all as f64)
+        };
+        let mut text = format!("steps that count: {}", listed(self.steps.iter().map(share)));
+        if let Some(load) = self.load {
+            text += &format!("; load on the links {load:.2}");
+        }
+        if let Some(loss) = self.held_out {
+            text += &format!("; your script's last held-out loss {loss:.4}");
+        }
+        Some(text)
+    }
+}
+
+fn load(protocol: &Protocol) -> Option<f64> {
+    let sparse = protocol.manifest().sparse.as_ref()?;
+    let state = protocol.state();
+    let plan = state.last_plan().filter(|plan| plan.timing.step_s > 0.0)?;
+    let steps = state.outlook().map_or(sparse.steps, |outlook| outlook.length.into());
+    let parameters = (sparse.parameters() - u64::from(plan.fragment.frozen)) as f64;
+    let sending_s = f64::from(plan.timing.byte_s) * parameters;
+    let run_s = f64::from(plan.timing.step_s) * steps as f64;
+    (1..ENDLESS_STEPS).contains(&steps).then(|| sending_s / run_s)
+}
+
+/// When the next line is due.
+#[derive(Default)]
+pub(super) struct Schedule {
+    /// The number of members on duty, the height at which that has changed, and the credits then.
+    members: usize,
+    since: u64,
+    credits: Vec<Credit>,
+    /// The rounds from then to the next line.
+    rounds: u64,
+}
+
+impl Schedule {
+    /// A line soon after members have come or gone, and ever more rarely from then on.
+    pub(super) fn news(
+        &mut self,
+        protocol: &Protocol,
+        names: &Names,
+        held_out: Option<f64>,
+    ) -> Option<String> {
+        let manifest = protocol.manifest();
+        let state = protocol.state();
+        manifest.sparse.as_ref().filter(|own| own.overlap && manifest.has_scripts())?;
+        let members = state.on_duty(manifest)?;
+        if self.members != members.len() {
+            *self = Schedule {
+                members: members.len(),
+                since: state.certified(),
+                credits: state.credits(manifest),
+                rounds: ROUNDS,
+            };
+        }
+        if members.len() < 2 || state.certified() < self.since + self.rounds {
+            return None;
+        }
+        self.rounds *= GROWTH;
+        let credits = state.credits(manifest);
+        let mut steps = Vec::new();
+        for origin in members {
+            let [now, before] = [&credits, &self.credits]
+                .map(|all| all.get(origin.index()).map_or(0, |credit| credit.steps));
+            steps.push((names.label(state.roster().id(origin)?), now.saturating_sub(before)));
+        }
+        Facts { steps, load: load(protocol), held_out }.sentence()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_manual_shows_the_line_and_what_is_not_known_is_left_out() {
+        let steps = vec![("Anna".into(), 300), ("Ben".into(), 100)];
+        let facts = Facts { steps, load: Some(0.07), held_out: Some(1.93) };
+        let page = include_str!("../../../docs/guides/will-it-pay.md");
+        assert!(page.contains(&facts.sentence().unwrap()), "{:?}", facts.sentence());
+        let few = Facts { load: None, held_out: None, ..facts };
+        assert!(few.sentence().unwrap().ends_with("Ben 25 %"));
+        assert_eq!(Facts { steps: vec![("Anna".into(), 0)], ..few }.sentence(), None);
+    }
+}
