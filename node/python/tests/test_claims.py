@@ -62,7 +62,10 @@ def command(**parts):
         ("interval loss 0.3", None),
         ("best val loss 0.3", None),
         ("validation loss improved in 3 of 5 epochs", None),
-        ("val loss nan", None),
+        ("val loss inf", float("inf")),
+        ("train/val loss: 0.10/0.90", None),
+        ("val loss 0.9, min val loss 0.3", 0.9),
+        ("val loss 1,234.5", None),
     ],
 )
 def test_only_a_loss_that_the_script_calls_held_out_is_read(line, loss):
@@ -151,9 +154,11 @@ def test_the_bytes_of_a_tensor_need_no_numpy(monkeypatch):
 
 
 GENERATORS = """
+later = random.Random()
+later.seed(3)
+first = numpy.random.RandomState(42).permutation(9)
 split = numpy.random.default_rng()
 batches = numpy.random.default_rng()
-seeded = random.Random(1)
 x = x[split.permutation(len(x))]
 """
 
@@ -224,3 +229,12 @@ def test_doctor_compares_three_runs_and_leaves_nothing_behind():
     assert [path.name for path in Path().rglob("*") if path.is_file()] == ["train.py"]
     out = end(start("doctor --compare", *command(after="print('accuracy 0.5')")[2:]))[0]
     assert out.count("accuracy 0.5") == 3 and "no verdict" in out and "weak evidence" not in out
+
+
+@pytest.mark.slow
+def test_doctor_does_not_let_a_comparison_overwrite_a_checkpoint_outside_its_copy():
+    Path("best.pt").write_text("a night's work")
+    os.utime("best.pt", (0, 1))
+    save = f"torch.save(model.state_dict(), {os.path.abspath('best.pt')!r})"
+    out = end(start("doctor --compare", *command(after=save)[2:]), 1)[0]
+    assert "outside the copy of its folder" in out and Path("best.pt").read_text() == "a night's work"

@@ -14,6 +14,7 @@ from rates import usually
 from rumormill import _device, _orthogonal
 from rumormill._group import Group
 from rumormill._orthogonal import Orthogonalizer, hidden_matrices
+from rumormill._rows import Freshness
 from rumormill._weights import Weights, optimized
 from torch import nn
 from torch.utils.data import DataLoader
@@ -191,13 +192,32 @@ def test_augmented_rows_are_not_fresh_and_evaluations_are_no_epochs(ample_time):
     assert steps_with_the_rule(rows for rows in drawn(50_000, 60) if list(loader)) == [7, 60]
 
 
-@pytest.mark.parametrize(("letters", "is_fresh"), [(1_000_000, True), (20_000, False)])
-def test_overlapping_windows_of_a_short_text_are_not_fresh(letters, is_fresh, ample_time):
+@pytest.mark.parametrize("width", [32, 128])
+@pytest.mark.parametrize(("letters", "is_fresh"), [(1_000_000, True), (5000, False)])
+def test_overlapping_windows_of_a_short_text_are_not_fresh(letters, is_fresh, width, ample_time):
     torch.manual_seed(0)
-    windows = torch.randint(60, (letters,)).unfold(0, 128, 1)
+    windows = torch.randint(60, (letters,)).unfold(0, width, 1)
     model = nn.Sequential(nn.Embedding(60, 32), nn.Linear(32, 32), nn.Linear(32, 2))
     batches = (windows[torch.randint(len(windows), (8,))] for _ in range(150))
     assert (steps_with_the_rule(batches, model) == [7, 150]) == is_fresh
+
+
+def test_a_template_and_padding_do_not_make_fresh_rows_old(ample_time):
+    torch.manual_seed(0)
+    model = nn.Sequential(nn.Embedding(60, 32), nn.Linear(32, 32), nn.Linear(32, 2))
+    template, padding = torch.arange(50).expand(8, 50), torch.zeros(8, 150, dtype=torch.long)
+    batches = (torch.cat([template, torch.randint(60, (8, 30)), padding], 1) for _ in range(70))
+    assert steps_with_the_rule(batches, model) == [7, 70]
+
+
+def test_rows_within_vmap_are_not_kept():
+    model = nn.Linear(4, 2)
+    rows = Freshness([model], 0)
+    for _ in range(40):
+        torch.vmap(model)(torch.randn(8, 4))
+        rows.count_step()
+    rows.close()
+    assert not rows.is_seen() and not rows.have_repeated()
 
 
 def test_a_script_that_goes_on_from_many_steps_watches_its_rows_first(ample_time):

@@ -137,8 +137,7 @@ async fn start(
     let is_passing = session
         .as_ref()
         .is_some_and(|session| session.has_next() || session.is_member() == Some(false));
-    // The file of a script that has gone on is that of its next training.
-    if let Some(session) = session.as_ref().filter(|_| !is_passing) {
+    if let Some(session) = &session {
         folder::keep_fixed(session, &directory)?;
     }
     // Otherwise the user may start another node here at once, which needs the port.

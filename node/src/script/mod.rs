@@ -44,7 +44,8 @@ pub(crate) fn run_is_ahead(earlier_trainings: u32) -> anyhow::Error {
 /// The variable with the file to which a script reports its trial by `doctor`.
 pub(crate) const TRIAL: &str = "RUMORMILL_TRIAL";
 
-/// The variable that tells a script to note its held-out loss, for `doctor --compare`.
+/// The variable with the Unix time at which a run of `doctor --compare` has begun. The script then
+/// notes its held-out loss, and changes no older file outside its mirror.
 pub(crate) const COMPARISON: &str = "RUMORMILL_COMPARISON";
 
 /// Whether this node only serves a trial or a comparison. Then it leaves nothing behind.

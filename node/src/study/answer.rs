@@ -252,7 +252,7 @@ fn of_search(
         Grade::Holds => format!("The run withstands {needed} with each attack that was tried."),
         Grade::Fails => format!("To hold, the run must withstand {needed}."),
         _ => {
-            format!("With up to {needed}, a cost is above the limit, but within the seeds' spread.")
+            format!("With up to {needed}, a cost is above the limit, but may be chance.")
         }
     };
     let found = match judgment.grade {

@@ -115,6 +115,9 @@ impl Criterion {
                 scale.cost(spread)
             );
             Grade::Unclear
+        } else if cost <= scale.noise(clean) {
+            reason += &format!(" {}", scale.few_rows());
+            Grade::Unclear
         } else {
             Grade::Fails
         };
@@ -139,7 +142,7 @@ mod tests {
             silent,
             attacked,
         });
-        let scale = Scale { measure: Measure::Accuracy, floor: 0.1, learned_min: 0.05 };
+        let scale = Scale { measure: Measure::Accuracy, floor: 0.1, learned_min: 0.05, rows: 200 };
         let pair = Topology::from_edges(2, [(0, 1)]).unwrap();
         Criterion { scale, max_cost: 5.0 }.judge(&Vec::from_iter(runs), &pair, &Liars::new()).grade
     }
@@ -152,6 +155,7 @@ mod tests {
             ([[0.9, 0.99, 0.9], [0.9, 0.99, 0.9]], Grade::Holds),
             ([[0.9, 0.8, 0.75], [0.9, 0.7, 0.7]], Grade::Unclear),
             ([[0.9, 0.8, 0.75], [0.9, 0.7, 0.65]], Grade::Fails),
+            ([[0.9, 0.9, 0.857], [0.9, 0.9, 0.857]], Grade::Unclear),
             ([[0.9, 0.1, 0.1], [0.9, 0.1, 0.1]], Grade::Fails),
             ([[0.14, 0.14, 0.14], [0.14, 0.14, 0.14]], Grade::Unclear),
         ] {

@@ -35,6 +35,8 @@ pub(crate) struct Scale {
     pub(crate) floor: f64,
     /// A smaller gain over it could be chance.
     pub(crate) learned_min: f64,
+    /// The number of held-out rows.
+    pub(crate) rows: usize,
 }
 
 impl Scale {
@@ -50,11 +52,25 @@ impl Scale {
             Measure::Determination => (0.0, chance),
             _ => (f64::MIN, LEARNED_MIN * base.accuracy.abs()),
         };
-        Scale { measure, floor: base.accuracy.max(constant), learned_min }
+        Scale { measure, floor: base.accuracy.max(constant), learned_min, rows: base.count }
     }
 
     pub(crate) fn learned(&self, score: f64) -> f64 {
         score - self.floor
+    }
+
+    /// The accuracy by which two equally good models with this score can differ on the held-out rows.
+    /// That is two standard errors, if they disagree on as many rows as each gets wrong.
+    pub(crate) fn noise(&self, score: f64) -> f64 {
+        match self.measure {
+            Measure::Accuracy => 2.0 * ((1.0 - score).max(0.0) / self.rows.max(1) as f64).sqrt(),
+            _ => 0.0,
+        }
+    }
+
+    /// Why a cost within that [`Scale::noise`] decides nothing.
+    pub(crate) fn few_rows(&self) -> String {
+        format!("But on {} held-out rows, that may be chance.", self.rows)
     }
 
     /// Says so if a clean run with this score has learned too little for a verdict.

@@ -4,21 +4,22 @@ Only the script knows which rows are held out. So its own words count, such as `
 The value is shown to its user, and never leaves the machine.
 """
 
-import json
 import math
 import os
 import re
 import sys
 from collections.abc import Callable
 from contextlib import suppress
-from typing import Any, TextIO
+from typing import Any
 
 SPLIT = r"(?:val|valid|validation|test|testing|eval|evaluation|dev|held[-_ ]?out)"
 BETWEEN = r"(?:[-_/.:, ]+(?:set|avg|average|mean|results?|epoch))*[-_/.:, ]*"
-NUMBER = r"-?\d+\.\d*(?:e[-+]?\d+)?|-?\d+(?:e[-+]?\d+)?(?![\d/%])"
+# Not a part of `0.1/0.9` or of `1,234.5`.
+NUMBER = r"-?\d+(?:\.\d+)?(?:e[-+]?\d+)?(?![\d/%]|[.,]\d)|nan\b|inf\b"
+# The best evaluation so far is not the last one.
+OTHERS = r"(?<![a-z])(?<!best[_ ])(?<!min[_ ])(?<!lowest[_ ])"
 PRINTED = re.compile(
-    rf"(?<![a-z])(?<!best[_ ])(?:{SPLIT}{BETWEEN}loss|loss[_/]{SPLIT})(?:_epoch)?(?: is| of)?['\"\s:=│|]+({NUMBER})",
-    re.IGNORECASE,
+    rf"{OTHERS}(?:{SPLIT}{BETWEEN}loss|loss[_/]{SPLIT})(?:_epoch)?(?: is| of)?['\"\s:=│|]+({NUMBER})", re.IGNORECASE
 )
 # Of a longer line, only the end is read.
 LETTERS_MAX = 2000
@@ -59,13 +60,13 @@ class HeldOut:
 
     def note(self, loss: float) -> None:
         # A progress bar shows the same evaluation many times.
-        if loss == self.last or not math.isfinite(loss):
+        if loss == self.last:
             return
-        self.last = loss
+        self.last = loss if math.isfinite(loss) else None
         if COMPARISON in os.environ:
             with suppress(OSError, KeyError), open(os.path.join(os.environ["RUMORMILL_MIRROR"], FILE), "w") as file:
-                json.dump(loss, file)
-        if self.training is None:
+                file.write(str(loss))
+        if self.training is None or self.last is None:
             return
         if self.best is None or loss < self.best[0]:
             self.best = loss, self.training
@@ -75,7 +76,7 @@ class HeldOut:
 
     def tell(self) -> None:
         """Says once that the script overfits."""
-        if self.rises >= RISES and self.best and not self.has_told:
+        if self.rises >= RISES and self.best and self.last is not None and not self.has_told:
             self.has_told = True
             print(
                 f"note: your script's held-out loss has risen from {self.best[0]:.4g} to {self.last:.4g} while its "
@@ -88,12 +89,12 @@ class HeldOut:
 class Listener:
     """Reads what is written to a stream. The stream stays the same object, because loggers have it already."""
 
-    def __init__(self, stream: TextIO, note: Callable[[float], None]) -> None:
-        self.stream: Any = stream
+    def __init__(self, stream: Any, note: Callable[[float], None]) -> None:
+        self.stream = stream
         self.note, self.line, self.process = note, "", os.getpid()
         self.earlier = getattr(stream, "__dict__", {}).get("write")
         with suppress(AttributeError):
-            self.plain = stream.write
+            self.plain: Callable[[str], int] = stream.write
             self.stream.write = self.write
 
     def write(self, text: str) -> int:

@@ -120,11 +120,11 @@ class Member:
         if Seeds.are_given() and link and not Seeds.has_told:
             Seeds.has_told = True
             print(f"note: {SEED_NOTE}", file=sys.stderr)
-        self._seeds = Seeds.take_over(self.number, self.step)
+        self._seeds = Seeds.take_over(self.number, self.step, group)
         if link:
             warn_of_unseeded()
             warn(PRIVACY_WARNING if is_private() else None)
-        self._orthogonalizer.earlier_steps = max(self.step, self._length.resumed_at)
+        self._orthogonalizer.earlier_steps = group.share(max(self.step, self._length.resumed_at))
         self._go_on()
         writes.begin()
         self._round.began, self._round.copying = time.monotonic(), 0.0
@@ -483,6 +483,9 @@ class Member:
             order, self.is_dismissed = order | {"step": self.step}, order.get("goes_on", False)
         else:
             self._note_unsent(order)
+        if order["do"] == "finish" and self._node.link and not self._weights.is_dropped:
+            # A slow member has had no last cut.
+            self._watch.check_unshared(self._round.number, is_last=True)
         if order["do"] == "finish" and not order.get("is_own"):
             self._tell_if_cut_short(order["step"])
         self._given, self.step, self.is_finished = order, order["step"], order["do"] == "finish"

@@ -39,7 +39,7 @@ def install() -> None:
 def audit(event: str, args: tuple[Any, ...]) -> None:
     if event in EVENTS and (event != "open" or args[2] & (os.O_WRONLY | os.O_RDWR)):
         for path in args[: EVENTS[event]]:
-            make_own(path)
+            make_own(path, may_be_folder=event in ("os.rename", "shutil.rmtree"))
 
 
 @functools.lru_cache(1)
@@ -55,10 +55,27 @@ def names_within(path: object) -> list[str]:
     return []
 
 
-def make_own(path: object) -> None:
+def protect(path: object, may_be_folder: bool) -> None:
+    """`doctor --compare` runs whole trainings, so it changes nothing outside the mirror that it has found there."""
+    began = float(os.environ.get("RUMORMILL_COMPARISON", 0))
+    if not began or not isinstance(path, (str, os.PathLike)):  # noqa: UP038
+        return
+    names = os.path.abspath(path).split(os.sep)
+    is_cache = any(name in SHARED or name.startswith(".") for name in names) or names[-1].endswith(".lock")
+    exists = os.path.isfile(path) or (may_be_folder and os.path.isdir(path))
+    if exists and not is_cache and names[1] not in ("dev", "proc", "sys") and os.path.getmtime(path) < began:
+        raise RuntimeError(
+            f"your script would change {path}, which is outside the copy of its folder; for `doctor --compare`, let "
+            "it write to a relative path"
+        )
+
+
+def make_own(path: object, may_be_folder: bool = False) -> None:
     """Replaces the links that lead to this path."""
     if getattr(busy, "copies", False):
         return
+    if not names_within(path):
+        return protect(path, may_be_folder)
     busy.copies, place = True, root()
     try:
         for name in names_within(path):

@@ -97,7 +97,7 @@ class Orthogonalizer:
         self.weights, self.group = weights, group
         # Whether the user wants it even on rows that are not fresh.
         self.is_forced = False
-        # Whether the node asks for it in this round, and the run's step when the script has started.
+        # Whether the node asks for it in this round, and the steps that were taken before its rows were watched.
         self.is_wanted, self.earlier_steps = False, 0
         # `None` before it begins, and empty after its end. Until it begins, it collects the parameters of optimizers.
         self.matrices: list[Matrix] | None = None
@@ -117,6 +117,8 @@ class Orthogonalizer:
             self.forget()
         if self.rows:
             self.follow_rows(self.rows)
+        elif not self.is_wanted:
+            self.earlier_steps += 1
         if not self.is_wanted or self.matrices == [] or not OPTIMIZERS.match(type(optimizer).__name__):
             return
         if self.matrices is None:

@@ -5,8 +5,8 @@ import sys
 WARNING = (
     "your script has loaded Opacus. Its ε covers only its own steps, and adds up over all members with the same rows. "
     "Besides the updates, the others get its buffers, and the number and times of its steps. They get no loss, so "
-    "nothing guards against divergence. From now on its random numbers have a secret seed, but the noise of its "
-    "first step, and any generator of its own, still follow from the seeds in its code"
+    "nothing guards against divergence. Its random numbers get a secret seed, but PyTorch's is short enough to be "
+    "guessed, and the noise of its first step follows from the seed in its code; use Opacus's secure_mode=True"
 )
 
 

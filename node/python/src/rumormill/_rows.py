@@ -21,10 +21,10 @@ from ._observe import is_compiling, is_plain, watchable_layers
 PASSES = 2
 # The witnesses are so many rows, or those of so many minibatches.
 WITNESSES, WITNESSED_BATCHES = 128, 32
-# A hash covers at most this number of a row's values, and a search this number of rows.
-VALUES_MAX, ROWS_MAX = 256, 1 << 16
-# Windows of a text overlap. So long rows of tokens are compared by each run of this number of tokens.
-RUN = 24
+# A hash covers at most this number of a row's values, and a search this number of hashes.
+VALUES_MAX, HASHES_MAX = 256, 1 << 18
+# Windows of a text overlap, so they are compared by runs of tokens. Shorter runs would come again in any text.
+RUN_MIN, RUN_MAX = 16, 32
 # A script that goes on from earlier steps must watch one in this number of them anew, before it knows anything.
 EARLIER_STEPS_PER_STEP = 4
 
@@ -40,6 +40,8 @@ class Freshness:
         # The layer that gets the minibatch: the first one that is called with a tensor.
         self.entry: int | None = None
         self.witnesses: list[Tensor] = []
+        # Padding and templates come again even in fresh rows. So a witness counts only if its minibatch has it once.
+        self.are_rare: list[Tensor] = []
         # How often each witness has come again. It stays on the device.
         self.sightings: Tensor | None = None
         self.steps, self.epochs = 0, 0
@@ -55,19 +57,23 @@ class Freshness:
         if is_compiling() or self.entry not in (None, id(module)) or id(module) not in self.layers:
             return
         rows = next((value for value in args if is_plain(value) and value.dim() and value.numel()), None)
-        if rows is not None and torch.is_grad_enabled():
-            # Within `torch.vmap`, a tensor has no numbers. And the script may move to another device.
+        if rows is not None and torch.is_grad_enabled() and not is_transformed(rows):
+            # The script may have moved to another device.
             with suppress(RuntimeError):
                 self.search(hashes_of(rows.detach()))
                 self.entry = id(module)
 
     def search(self, hashes: Tensor) -> None:
+        column = hashes.reshape(-1, 1)
         if self.sightings is not None:
-            self.sightings += (hashes.reshape(-1, 1)[:ROWS_MAX] == self.witnesses[0]).any(0)
+            self.sightings += (column == self.witnesses[0]).any(0)
             return
-        self.witnesses.append(hashes[:WITNESSES, 0])
+        witnesses = torch.stack([row[7 * at % len(row)] for at, row in enumerate(hashes[:WITNESSES])])
+        self.witnesses.append(witnesses)
+        self.are_rare.append((column == witnesses).sum(0) == 1)
         if sum(map(len, self.witnesses)) >= WITNESSES or len(self.witnesses) == WITNESSED_BATCHES:
             self.witnesses = [torch.cat(self.witnesses)]
+            self.are_rare = [torch.cat(self.are_rare)]
             self.sightings = torch.zeros_like(self.witnesses[0])
 
     def count_step(self) -> None:
@@ -87,19 +93,32 @@ class Freshness:
         return EARLIER_STEPS_PER_STEP * self.steps >= self.earlier
 
     def have_repeated(self) -> bool:
-        again = 0 if self.sightings is None else int(self.sightings.cpu().median())
+        again = 0
+        if self.sightings is not None:
+            counts = (self.sightings + 1).mul(self.are_rare[0]).cpu()
+            again = int(counts[counts > 0].median()) - 1 if counts.any() else PASSES
         return max(again, self.epochs) * (self.earlier + self.steps) >= PASSES * max(self.steps, 1)
+
+
+def is_transformed(rows: Tensor) -> bool:
+    """Within `torch.vmap` a tensor must not be kept, and a tracer would record the search."""
+    return bool(torch._C._functorch.is_functorch_wrapped_tensor(rows) or torch._C._get_tracing_state())
 
 
 def hashes_of(rows: Tensor) -> Tensor:
     """A row of hashes for each row of a minibatch. Integer arithmetic gives the same ones at each place in it."""
+    are_tokens = rows.dim() == 2 and rows.dtype in (torch.int32, torch.int64)
+    if are_tokens and 2 * rows.shape[1] >= 3 * RUN_MIN:
+        hashes = rows[: max(HASHES_MAX // rows.shape[1], 1), :HASHES_MAX].long()
+        run = 1
+        while run < RUN_MAX and 3 * run <= rows.shape[1]:
+            hashes = hashes[:, :-run] * factors(rows.device)[run] + hashes[:, run:]
+            run *= 2
+        return hashes
     rows = rows.reshape(len(rows), -1)
-    if not (rows.is_floating_point() or rows.is_complex()) and rows.shape[1] >= 2 * RUN and rows.element_size() >= 4:
-        values = rows.long().unfold(1, RUN, 1)
-    else:
-        some = rows[:ROWS_MAX, :: (rows.shape[1] // VALUES_MAX + 1) | 1]
-        values = some.float().contiguous().view(torch.int32).long().unsqueeze(1)
-    return (values * factors(values.device)[: values.shape[2]]).sum(2)
+    some = rows[: HASHES_MAX // 4, :: (rows.shape[1] // VALUES_MAX + 1) | 1]
+    bits = some.float().contiguous().view(torch.int32).long()
+    return (bits * factors(bits.device)[: bits.shape[1]]).sum(1, keepdim=True)
 
 
 @functools.cache

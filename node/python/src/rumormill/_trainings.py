@@ -1,5 +1,6 @@
 """Makes a run of each training of a script. The node stays the same, and so do its members and tickets."""
 
+import os
 import sys
 from collections.abc import Callable, Collection
 from contextlib import AbstractContextManager, nullcontext
@@ -8,7 +9,7 @@ from weakref import WeakSet
 
 import torch
 
-from ._held_out import HeldOut
+from ._held_out import COMPARISON, HeldOut
 from ._link import Alone, Link
 from ._member import Member
 from ._steps import open_calls
@@ -27,8 +28,9 @@ Optimizer = torch.optim.Optimizer
 class Run:
     """The run of the script's present training, or of its last one."""
 
-    def __init__(self) -> None:
+    def __init__(self, evaluations: HeldOut) -> None:
         self._member: Member | None = None
+        self._evaluations = evaluations
 
     @property
     def number(self) -> int:
@@ -52,6 +54,9 @@ class Run:
         """
         if self._member:
             self._member.log(loss, held_out)
+        # A comparison also needs those of a script that is alone, or has taken its last step.
+        if held_out is not None and COMPARISON in os.environ:
+            self._evaluations.note(float(held_out))
 
     def agreed(self) -> AbstractContextManager[None]:
         """Within this block, the model has the weights that all members agree on, as it has after `eval()`."""
@@ -62,7 +67,8 @@ class Trainings:
     """`find` returns the weights that an optimizer trains, without those of some others, or None."""
 
     def __init__(self, link: Link | None, find: Callable[[Optimizer, Collection[Any]], Weights | None]) -> None:
-        self.link, self.find, self.run = link, find, Run()
+        self.evaluations = HeldOut()
+        self.link, self.find, self.run = link, find, Run(self.evaluations)
         self.present: Training | None = None
         # The optimizers of earlier trainings.
         self.retired = WeakSet[Any]()
@@ -73,7 +79,6 @@ class Trainings:
         self.depth = 0
         # Whether the node has had the last line of the present training, although that goes on.
         self.has_left = False
-        self.evaluations = HeldOut()
         if link:
             self.evaluations.listen()
 

@@ -8,12 +8,15 @@ import zlib
 import numpy as np
 import torch
 
+from ._group import Group
 from ._observe import Minibatch
 from ._privacy import is_private
 from ._weights import Weights
 
 # Libraries such as rich draw a few of Python's random numbers when they are imported. A split needs more.
 FEW = 8
+# Fixed tensors of this size are compared and written in a few milliseconds.
+FEW_BYTES = 4 << 20
 
 
 class Watch:
@@ -31,8 +34,10 @@ class Watch:
             self.minibatch = Minibatch([] if self.weights.is_compiled else list(self.weights.modules.values()))
 
     def check_unshared(self, rounds: int, is_last: bool) -> None:
-        if is_last or (is_watched(rounds) and not self.has_warned):
-            note = self.weights.unshared_change(is_whole=is_last)
+        """A run can end at any time for a slow member. So few tensors that change are exported with each cut."""
+        is_whole = is_last or (self.weights.fixed_bytes <= FEW_BYTES and (self.has_warned or is_watched(rounds)))
+        if is_whole or (is_watched(rounds) and not self.has_warned):
+            note = self.weights.unshared_change(is_whole)
             self.has_warned = self.has_warned or warn(note)
 
 
@@ -44,11 +49,11 @@ class Seeds:
     hash, has_told = 0, False
 
     @classmethod
-    def take_over(cls, member: int, step: int) -> int:
+    def take_over(cls, member: int, step: int, group: Group) -> int:
         """Gives each member other random numbers from now on. Returns a hash of the script's seeds, or zero."""
         if is_private():
-            # Whoever knows the seed of the noise can subtract it.
-            cls.reseed(secrets.randbits(128))
+            # Whoever knows the seed of the noise can subtract it. Ranks with one seed keep one.
+            cls.reseed(f"{int(torch.randint(1 << 31, (), device='cpu'))} {group.share(secrets.randbits(128))}")
             return 0
         if torch.initial_seed() != cls.given:
             # A generator that the script has never used has a random seed at each member.
@@ -59,7 +64,7 @@ class Seeds:
         return cls.hash
 
     @classmethod
-    def reseed(cls, seed: int | str) -> None:
+    def reseed(cls, seed: str) -> None:
         random.seed(seed)
         np.random.seed(random.getrandbits(32))
         cls.given = torch.manual_seed(random.getrandbits(63)).initial_seed()

@@ -96,6 +96,7 @@ class Weights:
         self.asleep = len(self.dormant)
         self.fixed_ids = {id(value) for value in self.fixed.values() if value.numel()}
         self.fixed_names = list(self.fixed)
+        self.fixed_bytes = sum(value.numel() * value.element_size() for value in self.fixed.values())
         self.samples = {name: _fixed.sample(value) for name, value in {**self.fixed, **self.dormant}.items()}
 
     def sort(self, tensors: dict[str, torch.Tensor], active: set[int], dormant: set[int], buffers: set[int]) -> None:

@@ -70,7 +70,13 @@ fn by_cost(attacked: &Outcome, clean: &Outcome, scale: &Scale) -> (Grade, String
         scale.measure.text(clean.score),
         scale.cost(limit)
     );
-    (if cost > limit { Grade::Fails } else { Grade::Holds }, reason)
+    if cost <= limit {
+        (Grade::Holds, reason)
+    } else if cost <= scale.noise(clean.score) {
+        (Grade::Unclear, format!("{reason} {}", scale.few_rows()))
+    } else {
+        (Grade::Fails, reason)
+    }
 }
 
 /// What one run can show. It never says that the defense holds, because that takes a comparison.

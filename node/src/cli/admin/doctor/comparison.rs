@@ -9,6 +9,7 @@ use anyhow::Result;
 use super::sandbox::{Printed, Sandbox, last_lines};
 use super::script::try_out;
 use crate::console::span;
+use crate::daemon::peers::private_runs::unix_s;
 use crate::script::COMPARISON;
 
 /// The runs, each with its flags of `local`.
@@ -79,7 +80,7 @@ fn run(name: &'static str, flags: &[&str], words: &[String]) -> Result<Outcome> 
     let sandbox = Sandbox::new()?;
     let began = Instant::now();
     let printed = sandbox.run(words, |command| {
-        command.arg("local").args(flags).env(COMPARISON, "1");
+        command.arg("local").args(flags).env(COMPARISON, unix_s().to_string());
     })?;
     let noted = std::fs::read_to_string(sandbox.mirror().join(HELD_OUT)).unwrap_or_default();
     Ok(Outcome {
@@ -130,6 +131,12 @@ fn verdict(alone: f64, one: f64, two: f64) -> String {
     let change = |loss: f64| (loss - alone) / alone.abs().max(f64::MIN_POSITIVE);
     let percent = 100.0 * change(two).abs();
     let mut text = match change(two) {
+        _ if !alone.is_finite() => {
+            "The script diverges even alone, so there is nothing to compare.".into()
+        }
+        _ if !two.is_finite() => {
+            "Two members end WORSE than the script alone: they diverge.".into()
+        }
         less if less < -ALIKE => {
             format!("Two members end {percent:.0} % below the loss of the script alone.")
         }
@@ -155,6 +162,7 @@ mod tests {
             ([2.0, 1.9, 1.8], "10 % below"),
             ([-2.0, -2.0, -2.2], "10 % below"),
             ([2.0, 2.5, 2.01], "about the loss"),
+            ([2.0, 2.0, f64::NAN], "they diverge"),
             ([0.0, 0.0, 0.0], "about the loss"),
             ([0.378, 0.563, 0.540], "WORSE than the script alone, by 43 % of its loss. One member"),
         ] {
