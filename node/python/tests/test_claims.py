@@ -99,9 +99,9 @@ def test_overfitting_is_a_lasting_rise_while_the_training_loss_falls(losses, is_
     assert ("same rows will not help" in capsys.readouterr().err) == is_told
 
 
-@pytest.mark.parametrize(("rows", "is_told"), [(64, 1), (3000, 0)])
+@pytest.mark.parametrize(("rows", "is_told"), [(200, 1), (3000, 0)])
 def test_a_script_that_overfits_is_told_that_the_same_rows_will_not_help(local, rows, is_told):
-    run = local([script(f"rows, steps = {rows}, 300", f"step % 20 or {EVALUATION}")])
+    run = local([script(f"rows, steps, rate = {rows}, 300, 0.01", f"step % 20 or {EVALUATION}")])
     assert run.err.count("Friends with the same rows will not help") == is_told
 
 
@@ -176,7 +176,7 @@ def test_members_get_one_hash_seed_and_an_unseeded_split_is_named(monkeypatch):
 def test_the_users_hash_seed_stays_and_the_flag_forces_the_rule():
     parts = command(before="print(os.environ['PYTHONHASHSEED'])", each="time.sleep(0.03)")
     out, err = end(start("local --no-page --nodes 1 --orthogonalize", *parts, PYTHONHASHSEED="7"))
-    assert out.split() == ["7"] and "as you have asked" in err and "gone through its rows" not in err
+    assert out.split() == ["7"] and "as you have asked" in err and "through its rows" not in err
 
 
 def test_a_private_script_shares_no_loss_no_hash_and_no_seed(local):

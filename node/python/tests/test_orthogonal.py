@@ -152,7 +152,7 @@ def test_memory_that_a_gpu_has_needed_only_to_tune_its_kernels_is_free(freed_per
     assert memory.free(device) == free
 
 
-def steps_with_the_rule(batches, model=None, earlier_steps=0, is_forced=False):
+def steps_with_the_rule(batches, model=None, earlier_steps=0, is_forced=False, length=None):
     """The first and the last step in which the rule is on. There are none if it never is."""
     model = model or nn.Sequential(nn.Linear(48, 32), nn.Linear(32, 2))
     optimizer = torch.optim.SGD(model.parameters(), 1e-3)
@@ -160,7 +160,7 @@ def steps_with_the_rule(batches, model=None, earlier_steps=0, is_forced=False):
     rule.is_wanted, rule.is_forced, rule.earlier_steps, steps = True, is_forced, earlier_steps, []
     for step, rows in enumerate(batches, 1):
         model(rows).mean().backward()
-        rule.before_step(optimizer, set(map(id, model.parameters())))
+        rule.before_step(optimizer, set(map(id, model.parameters())), length and length - step)
         optimizer.step()
         rule.after_step()
         steps += [step] * bool(rule.matrices)
@@ -174,22 +174,30 @@ def drawn(rows, steps=200):
     return (table[torch.randint(rows, (32,))] for _ in range(steps))
 
 
-def test_the_rule_lasts_for_about_two_passes_and_says_when_it_starts_and_stops(ample_time, capsys):
-    assert steps_with_the_rule(drawn(50_000)) == [7, 200]
+def test_without_a_length_the_rule_lasts_for_some_passes_and_says_when_it_starts_and_stops(ample_time, capsys):
+    assert steps_with_the_rule(drawn(50_000)) == [13, 200]
     assert re.fullmatch(r"note: .* are orthogonalized .* while its rows are fresh.*\n", capsys.readouterr().err)
     first, last = steps_with_the_rule(drawn(640))
-    assert first == 7 and 30 <= last <= 65
-    assert "no longer orthogonalized, because it has gone through its rows" in capsys.readouterr().err
+    assert first == 13 and 45 <= last <= 100
+    assert "no longer orthogonalized, because it goes through its rows" in capsys.readouterr().err
     assert steps_with_the_rule([torch.randn(300, 48)] * 50) == []
     assert "are not orthogonalized" in capsys.readouterr().err
     assert steps_with_the_rule(drawn(640), is_forced=True) == [7, 200]
 
 
+def test_a_training_that_will_repeat_its_rows_never_begins_the_rule(ample_time):
+    assert steps_with_the_rule(drawn(640), length=200) == []
+    assert steps_with_the_rule(drawn(4000), length=200) == [13, 200]
+    loader = DataLoader(torch.randn(50 * 8, 48), 8, shuffle=True)
+    for epochs, expected in (2, [13, 100]), (3, []):
+        assert steps_with_the_rule((rows for _ in range(epochs) for rows in loader), length=50 * epochs) == expected
+
+
 def test_augmented_rows_are_not_fresh_and_evaluations_are_no_epochs(ample_time):
     loader = DataLoader(torch.randn(20 * 8, 48), 8, shuffle=True)
     augmented = (rows + torch.randn_like(rows) for _ in range(10) for rows in loader)
-    assert 40 <= steps_with_the_rule(augmented)[1] <= 60
-    assert steps_with_the_rule(rows for rows in drawn(50_000, 60) if list(loader)) == [7, 60]
+    assert 40 <= steps_with_the_rule(augmented)[1] <= 65
+    assert steps_with_the_rule(rows for rows in drawn(50_000, 60) if list(loader)) == [13, 60]
 
 
 @pytest.mark.parametrize("width", [32, 128])
@@ -199,7 +207,7 @@ def test_overlapping_windows_of_a_short_text_are_not_fresh(letters, is_fresh, wi
     windows = torch.randint(60, (letters,)).unfold(0, width, 1)
     model = nn.Sequential(nn.Embedding(60, 32), nn.Linear(32, 32), nn.Linear(32, 2))
     batches = (windows[torch.randint(len(windows), (8,))] for _ in range(150))
-    assert (steps_with_the_rule(batches, model) == [7, 150]) == is_fresh
+    assert (steps_with_the_rule(batches, model) == [13, 150]) == is_fresh
 
 
 def test_a_template_and_padding_do_not_make_fresh_rows_old(ample_time):
@@ -207,7 +215,7 @@ def test_a_template_and_padding_do_not_make_fresh_rows_old(ample_time):
     model = nn.Sequential(nn.Embedding(60, 32), nn.Linear(32, 32), nn.Linear(32, 2))
     template, padding = torch.arange(50).expand(8, 50), torch.zeros(8, 150, dtype=torch.long)
     batches = (torch.cat([template, torch.randint(60, (8, 30)), padding], 1) for _ in range(70))
-    assert steps_with_the_rule(batches, model) == [7, 70]
+    assert steps_with_the_rule(batches, model) == [13, 70]
 
 
 def test_rows_within_vmap_are_not_kept():
@@ -217,7 +225,7 @@ def test_rows_within_vmap_are_not_kept():
         torch.vmap(model)(torch.randn(8, 4))
         rows.count_step()
     rows.close()
-    assert not rows.is_seen() and not rows.have_repeated()
+    assert not rows.is_seen() and not rows.are_too_few(None)
 
 
 def test_a_script_that_goes_on_from_many_steps_watches_its_rows_first(ample_time):

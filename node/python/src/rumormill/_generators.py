@@ -4,6 +4,7 @@
 """
 
 import ast
+import os
 import sys
 
 from ._length import called, has_line, loops_of, tree_of
@@ -16,13 +17,20 @@ GENERATORS = ("default_rng", "Generator", "RandomState", "Random")
 def warn_of_unseeded() -> None:
     """It must be called from within a step."""
     places: list[tuple[str, int]] = getattr(sys, "rumormill_unseeded", [])
-    own = [place for place in places if not place[0].startswith(LIBRARIES) and "-packages" not in place[0]]
+    own = [place for place in places if is_own(place[0])]
     places.clear()
     if place := next((place for place in own if not (gets_a_seed(*place) or serves_only_the_loop(*place))), None):
         warn(
             f"{place[0]}:{place[1]} makes a random generator without a seed. If it splits off validation rows, each "
             "member validates on rows that the others train on, and looks too good; give it a fixed seed"
         )
+
+
+def is_own(file: str) -> bool:
+    """Whether a file lies in the working directory or beside the script, and is no part of an installed package."""
+    main = getattr(sys.modules["__main__"], "__file__", "")
+    folders = (os.path.join(os.getcwd(), ""), os.path.join(os.path.dirname(os.path.abspath(main or "train.py")), ""))
+    return os.path.abspath(file).startswith(folders) and not file.startswith(LIBRARIES) and "-packages" not in file
 
 
 def gets_a_seed(file: str, line: int) -> bool:

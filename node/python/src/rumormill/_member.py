@@ -168,7 +168,7 @@ class Member:
             if self._writes.is_load():
                 self._orthogonalizer.forget()
             self._columns.before_step()
-            self._orthogonalizer.before_step(optimizer, self._counter.known[optimizer].ids)
+            self._orthogonalizer.before_step(optimizer, self._counter.known[optimizer].ids, self._length.left)
         self._brake.before_step(optimizer, is_outermost=self._counter.depth == 1)
         return True
 

@@ -1,7 +1,7 @@
 """Every few steps, a member replaces the sum of a matrix's steps by its orthogonalized form, as Muon does.
 
 A few directions dominate that sum, and evening them out learns faster. On rows that come again and again, it learns
-their noise instead. So it is done only while the rows are fresh, unless the user forces it.
+their noise instead. So it is done only if the training goes through its rows at most twice, unless the user forces it.
 
 Only what an optimizer does counts as a step: the weights are subtracted before it, and added after it. So merges and
 the script's own writes stay as they are.
@@ -21,7 +21,7 @@ from torch import Tensor, nn
 from ._device import Memory, Stopwatch, fast_type
 from ._group import Group, is_first_rank
 from ._privacy import is_private
-from ._rows import PASSES, Freshness
+from ._rows import Freshness
 from ._weights import Weights
 
 # A sum has this number of steps, or more if there is no time for it. With more than the maximum, it gains too little.
@@ -110,13 +110,13 @@ class Orthogonalizer:
         # What it does, for the user.
         self.state = "are not orthogonalized: that needs a run which allows it, and an optimizer like SGD or Adam"
 
-    def before_step(self, optimizer: Any, ids: Collection[int]) -> None:
-        """`ids` are those of the optimizer's parameters."""
+    def before_step(self, optimizer: Any, ids: Collection[int], steps_left: int | None = None) -> None:
+        """`ids` are those of the optimizer's parameters, and `steps_left` those of the script's loop."""
         if self.open:
             # An exception has ended the last step.
             self.forget()
         if self.rows:
-            self.follow_rows(self.rows)
+            self.follow_rows(self.rows, steps_left)
         elif not self.is_wanted:
             self.earlier_steps += 1
         if not self.is_wanted or self.matrices == [] or not OPTIMIZERS.match(type(optimizer).__name__):
@@ -131,10 +131,10 @@ class Orthogonalizer:
                 for matrix in own:
                     matrix.sum.sub_(matrix.value.data)
 
-    def follow_rows(self, rows: Freshness) -> None:
+    def follow_rows(self, rows: Freshness, steps_left: int | None) -> None:
         rows.count_step()
-        if rows.is_due() and self.group.share(rows.have_repeated()):
-            self.stop(f"it has gone through its rows {PASSES} times, and would learn their noise", can_be_forced=True)
+        if rows.is_due() and self.group.share(rows.are_too_few(steps_left)):
+            self.stop("it goes through its rows more than twice, and would learn their noise", can_be_forced=True)
 
     def prepare(self, ids: Collection[int]) -> None:
         """Watches the first steps, and then begins if it may."""
@@ -142,8 +142,10 @@ class Orthogonalizer:
         self.calls += 1
         if self.calls == 1:
             self.state = "are not orthogonalized in their first steps"
+            if not self.is_forced and is_private():
+                return self.stop("that is not known to help with differential privacy", can_be_forced=True)
             if not self.is_forced:
-                modules = [] if self.weights.is_compiled or is_private() else list(self.weights.modules.values())
+                modules = [] if self.weights.is_compiled else list(self.weights.modules.values())
                 self.rows = Freshness(modules, self.earlier_steps)
         if self.calls == STEPS // 2:
             self.memory.note_steady(self.values())

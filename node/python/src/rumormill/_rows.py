@@ -1,10 +1,12 @@
-"""Whether a script still trains on fresh rows, or has seen them several times.
+"""How often a script's training goes through its rows.
 
 Hashes of some early rows are the *witnesses*, and each later minibatch is searched for them. Augmented rows never come
-again, so the epochs of a `DataLoader` count, too. No hash leaves this process.
+again, so the progress of a `DataLoader` counts, too. No hash leaves this process.
 """
 
 import functools
+import gc
+import math
 import random
 import weakref
 from contextlib import suppress
@@ -13,12 +15,14 @@ from typing import Any
 import torch
 from torch import Tensor
 from torch.nn.modules.module import register_module_forward_pre_hook
-from torch.utils.data import DataLoader
+from torch.utils.data.dataloader import DataLoader, _BaseDataLoaderIter
 
 from ._observe import is_compiling, is_plain, watchable_layers
 
-# Rows are fresh until the script has gone through them this number of times.
-PASSES = 2
+# A training on fresh rows goes through them at most twice. An estimate of that needs some room.
+PASSES_MAX = 2.5
+# It is first estimated after this number of steps, and from the witnesses only if this part of them has come again.
+STEPS_MIN, SEEN_MIN = 12, 0.1
 # The witnesses are so many rows, or those of so many minibatches.
 WITNESSES, WITNESSED_BATCHES = 128, 32
 # A hash covers at most this number of a row's values, and a search this number of hashes.
@@ -44,9 +48,15 @@ class Freshness:
         self.are_rare: list[Tensor] = []
         # How often each witness has come again. It stays on the device.
         self.sightings: Tensor | None = None
+        # Its steps, and those before which a data loader has begun anew.
         self.steps, self.epochs = 0, 0
+        # The iterators that are under way, with the minibatches that each had yielded. And their passes in a step.
+        alive = (own for own in gc.get_objects() if issubclass(type(own), _BaseDataLoaderIter))
+        self.yielded = weakref.WeakKeyDictionary({own: own._num_yielded for own in alive})
+        self.loader_pace = 0.0
         self.hook = register_module_forward_pre_hook(self.see) if self.layers else None
         watch_loaders()
+        iterators.clear()
 
     def close(self) -> None:
         if self.hook:
@@ -78,26 +88,40 @@ class Freshness:
 
     def count_step(self) -> None:
         # An evaluation's iterator is gone by now.
-        self.epochs += bool(iterators) and self.steps > 0
+        self.epochs += bool(iterators)
         iterators.clear()
         self.steps += 1
+        for iterator, before in list(self.yielded.items()) if self.steps <= STEPS_MIN else ():
+            # A stream has no length.
+            with suppress(TypeError, NotImplementedError, ZeroDivisionError):
+                self.loader_pace = max(self.loader_pace, (iterator._num_yielded - before) / len(iterator) / self.steps)
 
     def is_due(self) -> bool:
         """Whether to ask now. That waits for the device, so it is done twice in each doubling of the steps."""
         return self.steps // (self.steps & -self.steps) in (1, 3)
 
     def is_seen(self) -> bool:
-        return self.entry is not None
+        return self.entry is not None or self.loader_pace > 0
 
     def has_watched_enough(self) -> bool:
-        return EARLIER_STEPS_PER_STEP * self.steps >= self.earlier
+        return self.steps >= max(STEPS_MIN, self.earlier / EARLIER_STEPS_PER_STEP)
 
-    def have_repeated(self) -> bool:
-        again = 0
-        if self.sightings is not None:
-            counts = (self.sightings + 1).mul(self.are_rare[0]).cpu()
-            again = int(counts[counts > 0].median()) - 1 if counts.any() else PASSES
-        return max(again, self.epochs) * (self.earlier + self.steps) >= PASSES * max(self.steps, 1)
+    def are_too_few(self, steps_left: int | None) -> bool:
+        """Whether the training goes through the rows too often. If its length is unknown, only its past counts."""
+        pace = max(self.loader_pace, max(self.witnessed_passes(), self.epochs) / max(self.steps, 1))
+        return pace * (self.earlier + self.steps + (steps_left or 0)) > PASSES_MAX
+
+    def witnessed_passes(self) -> float:
+        if self.sightings is None:
+            return 0
+        counts = (self.sightings + 1).mul(self.are_rare[0]).cpu()
+        again = counts[counts > 0] - 1
+        if not len(again):
+            return math.inf
+        seen = float((again > 0).float().mean())
+        # So many passes find that part of the rows, if these are drawn at random.
+        drawn = -math.log1p(-min(seen, 0.5)) if seen >= SEEN_MIN else 0
+        return max(drawn, float(again.median()))
 
 
 def is_transformed(rows: Tensor) -> bool:
