@@ -3,8 +3,8 @@
 use std::path::Path;
 
 use rumormill::base::time::Time;
-use rumormill_supervisor::Line;
-use tracing::{info, warn};
+use rumormill_supervisor::{Awaited, Line};
+use tracing::{Level, enabled, info, warn};
 
 use super::scripts::Scripts;
 use crate::console::span;
@@ -17,6 +17,14 @@ use crate::storage::file::command_for;
 pub(super) fn say(line: &Line, now: Time, scripts: &Scripts) {
     match line {
         Line::Error(message) => say!("error: {message}"),
+        // `local` logs only warnings, but these waits can last minutes.
+        Line::Waiting(wait)
+            if matches!(wait.on, Awaited::LastSteps | Awaited::Round)
+                && enabled!(Level::WARN)
+                && !enabled!(Level::INFO) =>
+        {
+            say!("{}", WaitLine::new(wait, now));
+        }
         Line::Waiting(wait) if wait.deadline().is_some() => info!("{}", WaitLine::new(wait, now)),
         Line::Waiting(wait) => say!("{}; Ctrl-C ends this", WaitLine::new(wait, now)),
         Line::TimeUp(awaited) => say!("error: time is up while waiting for {awaited}"),
