@@ -24,7 +24,10 @@ fn accuracy(rule: Option<&'static dyn Aggregator>) -> Result<f64> {
                  --selection mean --audits 0 --faulty 1:largest-opposing";
     let flags = Vec::from_iter(flags.split(' ').map(String::from));
     let mut plan = LocalPlan::from_flags(&flags, simulated::id, &[])?;
-    plan.prepared.manifest.subspace.overrides.rule = rule;
+    let overrides = &mut plan.prepared.manifest.subspace.overrides;
+    overrides.rule = rule;
+    // Clipping alone stops this attack, which would hide what the rule does.
+    overrides.is_unclipped = true;
     Ok(simulated::run(&plan, &|| false)?.score)
 }
 

@@ -20,7 +20,8 @@ const LOCAL_ONLY: &str = "algorithm baseline processes without_run export trace 
 /// The defaults that a study writes down, so that a later release can repeat it.
 const KEPT_DEFAULTS: [&str; 6] = ["method", "rates", "rounds", "seed", "seeds", "max_cost"];
 
-const USUAL_ATTACKS: &str = "sign-flip,scaled-sign-flip,alie,foe,label-flip,silent,equivocation";
+const USUAL_ATTACKS: [&str; 7] =
+    ["sign-flip", "scaled-sign-flip", "alie", "foe", "label-flip", "silent", "equivocation"];
 
 /// Find out whether a network withstands faulty nodes. It runs clean, with the liars silent, attacked, and attacked
 /// without a defense, and ends with a verdict. Without --faulty, it searches for the fewest liars that break the run
@@ -41,8 +42,8 @@ pub(crate) struct StudyArgs {
     /// Use real sockets instead of the simulator
     #[arg(long)]
     pub real: bool,
-    /// The attacks that are tried without --faulty: KIND[:FACTOR], or a Python file
-    #[arg(long, value_delimiter = ',', default_value = USUAL_ATTACKS, conflicts_with = "faulty")]
+    /// The attacks that are tried without --faulty, separated by commas: KIND[:FACTOR], or a Python file
+    #[arg(long, value_delimiter = ',', default_values = USUAL_ATTACKS, conflicts_with = "faulty")]
     pub attacks: Vec<Attack>,
     /// Repeat the study with each of these aggregation rules, such as nna,median,krum
     #[arg(long, value_delimiter = ',', conflicts_with = "selection")]

@@ -162,7 +162,9 @@ impl<'a> GmlReader<'_, 'a> {
     ) -> Result<(), ParseError> {
         while let Some(GmlPair { offset, key, value }) = self.pair()? {
             match value {
-                GmlValue::List if key.eq_ignore_ascii_case(kind) => take(self.record(offset)?)?,
+                GmlValue::List if key.eq_ignore_ascii_case(kind) => {
+                    take(self.record(offset, kind)?)?
+                }
                 GmlValue::List => self.skip_list(offset)?,
                 GmlValue::Text(text) if key.eq_ignore_ascii_case("directed") && text == "1" => {
                     return Err(self.source.directed(offset));
@@ -173,7 +175,7 @@ impl<'a> GmlReader<'_, 'a> {
         self.close(start)
     }
 
-    fn record(&mut self, start: usize) -> Result<Record<'a>, ParseError> {
+    fn record(&mut self, start: usize, kind: &str) -> Result<Record<'a>, ParseError> {
         let mut fields = BTreeMap::new();
         while let Some(GmlPair { offset, key, value }) = self.pair()? {
             match value {
@@ -181,6 +183,8 @@ impl<'a> GmlReader<'_, 'a> {
                 GmlValue::Text(text) => {
                     if let Some(key) = KEYS.into_iter().find(|known| *known == key) {
                         fields.insert(key, text);
+                    } else if kind == "edge" {
+                        self.source.unknown.note(key, &text);
                     }
                 }
             }

@@ -38,7 +38,7 @@ const TRAINING: &[Topic] = &[
             "--nodes 4 -- python train.py",
             "--nodes 7 --family complete --faulty 2:sign-flip",
         ],
-        usual: "data nodes model method rounds topology faulty baseline export",
+        usual: "data nodes model rounds topology faulty baseline export",
     },
     Topic {
         name: "study",

@@ -325,7 +325,7 @@ impl SubspaceTraining {
         let settings = deciding.settings(run.rules.height_of(round))?;
         let (records, within) = self.records_of(run, deciding, round)?;
         let outer_step = outer_step(&run.rules, round, &records, within);
-        if manifest.subspace.selection == Rule::Mean {
+        if manifest.subspace.selection == Rule::Mean && manifest.subspace.overrides.rule.is_none() {
             let slot_order = Arc::clone(self.rounds.slot_order(run, round, settings));
             let (records, within) = self.records_of(run, deciding, round)?;
             let assignments =
