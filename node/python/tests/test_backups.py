@@ -10,6 +10,7 @@ from pathlib import Path
 import pytest
 import torch
 from rumormill._group import Group
+from rumormill._held_out import HeldOut
 from rumormill._link import Link
 from rumormill._member import Member
 from rumormill._weights import Weights
@@ -32,7 +33,7 @@ class Script:
         self.optimizer = torch.optim.SGD(self.model.parameters(), lr=1)
         self.order({"do": "open", "file": "weights", "fixed": None}, *orders)
         weights = Weights({"": self.model}, [self.optimizer])
-        self.member = Member(weights, Writes(weights), AgreeingLink(own), Group())
+        self.member = Member(weights, Writes(weights), AgreeingLink(own), Group(), HeldOut())
 
     @property
     def weight(self):

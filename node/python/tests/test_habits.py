@@ -101,7 +101,8 @@ def test_a_run_that_diverges_returns_with_a_lower_learning_rate(local):
 
 
 def test_a_run_goes_on_after_rounds_that_its_first_member_cannot_send(local):
-    spoil = "if not {member} and 40 < step < 70: model[0].bias.data += 1000"
+    # The loss must suffer. A large weight that does no harm is one that the model may need.
+    spoil = "if not {member} and 40 < step < 70: model[5].weight.data += 1000 * torch.randn(2, 64)"
     run = local(loop_with(spoil), FIVE_STEPS, STEPS="200")
     assert "so its round is not sent (4 so far)" in run.err and float(run.out) > 0.9
 

@@ -6,6 +6,7 @@ import socket
 import pytest
 import torch
 from rumormill._group import Group
+from rumormill._held_out import HeldOut
 from rumormill._link import Link
 from rumormill._member import Member
 from rumormill._weights import Weights
@@ -33,7 +34,7 @@ def test_a_script_saves_the_agreed_model_only_if_that_has_its_steps(waits, read,
     order("train", steps=1, step=0, member=0, releases=not waits, reset=False, **stream)
     order("ahead", steps=500, stands_still=False, waits=waits)
     weights = Weights({"": model}, [optimizer])
-    member = Member(weights, Writes(weights), Link(script), Group())
+    member = Member(weights, Writes(weights), Link(script), Group(), HeldOut())
     for _ in range(20):
         model.weight.grad = -torch.ones(1, 1)
         member.before_step(optimizer)

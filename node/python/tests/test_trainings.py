@@ -12,6 +12,7 @@ import rumormill
 import torch
 from commands import LOOP, NODE, are_equal, end, start, written
 from played import ALL_AGREE
+from rumormill._group import Group
 from rumormill._watch import Seeds
 from safetensors.torch import load_file
 from test_habits import FIVE_STEPS, HABITS, accuracy, alone, loop_with, saved, script_of
@@ -352,6 +353,6 @@ def test_a_number_that_an_import_draws_is_no_unseeded_split(draws, differ, monke
         monkeypatch.setattr(Seeds, "given", None)
         torch.manual_seed(42), numpy.random.seed(0), random.seed(seed)
         random.getrandbits(32 * draws)
-        return Seeds.take_over(0, 0)
+        return Seeds.take_over(0, 0, Group())
 
     assert (hashed(1) != hashed(2)) == differ
