@@ -1,5 +1,7 @@
 //! What a supervisor is told.
 
+use rumormill_base::time::Time;
+
 /// Something that has happened to a command.
 ///
 /// Each [`Job`](crate::Job) ends with one event: its own result, or [`Event::Failed`].
@@ -128,6 +130,9 @@ pub struct Standing {
     pub is_leaving: bool,
     /// Whether the run has ended, and the node stays for late members.
     pub is_staying: bool,
+    /// The time after which the node gives up, if it has such a limit and has made no progress for
+    /// a while.
+    pub stall_limit: Option<Time>,
     /// What its script does.
     pub script: ScriptPhase,
 }

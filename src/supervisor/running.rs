@@ -67,7 +67,14 @@ impl Running {
         match standing.script {
             _ if awaits_founders(&standing) => Wait::endless(Awaited::Founders),
             ScriptPhase::None if standing.is_staying => Wait::endless(Awaited::LateMembers),
-            ScriptPhase::None => Wait::endless(Awaited::RunEnd),
+            ScriptPhase::None => match standing.stall_limit {
+                Some(limit) => Wait {
+                    on: Awaited::Progress,
+                    until: Limit::Silence(limit),
+                    then: Then::Stalled,
+                },
+                None => Wait::endless(Awaited::RunEnd),
+            },
             ScriptPhase::Training => Wait::endless(Awaited::Script),
             ScriptPhase::Starting => {
                 let overall = self.phase_since.max(self.fetched_at) + deadlines.standstill;

@@ -53,6 +53,8 @@ pub enum Awaited {
     LastSteps,
     /// The end of a run in which the node serves without a script that could go on alone.
     RunEnd,
+    /// Any progress of a run that injected faults or lossy links can stall.
+    Progress,
     /// Members that come after the run's end.
     LateMembers,
     /// The voters, to agree that this node leaves. They take over its vote, if it has one.
@@ -74,6 +76,8 @@ pub enum Then {
     Nothing,
     /// The command ends.
     End,
+    /// The node gives up, and the run counts as stalled.
+    Stalled,
     /// The script trains alone.
     TrainAlone,
     /// The script ends with its own weights.
@@ -116,7 +120,7 @@ impl Awaited {
     pub(crate) fn told_after(self) -> Option<Time> {
         use Awaited::*;
         let seconds = match self {
-            NewProject => 0,
+            NewProject | Progress => 0,
             Creator | Voters => 2,
             LastSteps | Handover => 5,
             FirstStep | Round | NodeStop => 60,
@@ -143,6 +147,7 @@ impl fmt::Display for Awaited {
             Awaited::Round => "the next round",
             Awaited::LastSteps => "the run to take your script's last steps",
             Awaited::RunEnd => "the end of the run",
+            Awaited::Progress => "the nodes to close a round or to agree on one",
             Awaited::LateMembers => "members that come late",
             Awaited::Handover => "the voters to agree that this node leaves",
             Awaited::NodeStop => "the node to write its model and stop",
@@ -159,6 +164,7 @@ impl fmt::Display for Then {
         f.write_str(match self {
             Then::Nothing => "nothing follows",
             Then::End => "the command ends",
+            Then::Stalled => "the run ends as stalled",
             Then::TrainAlone => "your script goes on alone",
             Then::KeepWeights => "your script ends with its own weights",
             Then::Force => "it is ended by force",

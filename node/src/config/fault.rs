@@ -1,7 +1,8 @@
 //! Faults injected into real nodes: what a node needs to misbehave.
 //!
-//! `local --faulty` gives faults to nodes ([`super::roles`]). `node` takes its own fault from `run.toml` or over its control
-//! socket. A node has a [`Lab`] only if its manifest says `lab = true`. So no other node can be told to misbehave.
+//! `local --faulty` gives faults to nodes ([`super::roles`]). `node` takes its own fault from
+//! `run.toml` or over its control socket. A node has a [`Lab`] only if its manifest says `lab =
+//! true`. So no other node can be told to misbehave.
 
 use std::sync::Arc;
 

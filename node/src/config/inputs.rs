@@ -100,8 +100,8 @@ pub struct Inputs {
     #[arg(last = true, value_name = "SCRIPT", conflicts_with_all = ["data", "test", "weights", "reward", "device", "program"])]
     #[serde(skip)]
     pub script: Vec<String>,
-    /// This machine's script orthogonalizes its steps even if its rows are not fresh. In a new run of the sparse method, a built-in
-    /// model does so even on a table
+    /// This machine's script orthogonalizes its steps even if its rows are not fresh. In a new run
+    /// of the sparse method, a built-in model does so even on a table
     #[arg(long)]
     #[serde(skip)]
     pub orthogonalize: bool,

@@ -348,7 +348,9 @@ impl Daemon {
 
     fn has_stalled(&mut self) -> bool {
         let Life { standstill, started, .. } = &mut self.life;
-        standstill.as_mut().is_some_and(|own| own.has_stalled(&self.protocol, started.elapsed()))
+        standstill
+            .as_mut()
+            .is_some_and(|watch| watch.has_stalled(&self.protocol, started.elapsed()))
     }
 
     /// Lets each part do what is due.
@@ -410,7 +412,10 @@ impl Daemon {
             Some(inviter) => self.peers.links.contains_key(&inviter),
             None => has_neighbor,
         };
+        let standstill = self.life.standstill.as_ref().filter(|_| !self.protocol.is_finished());
+        let time_left = standstill.and_then(|watch| watch.time_left(self.life.started.elapsed()));
         Standing {
+            stall_limit: time_left.map(|left| Time::from_secs_f64(left.as_secs_f64())),
             awaits_founders: !is_started && (has_creator || !self.life.is_guest),
             has_voters: is_started && self.inspect().has_voters()
                 || fetch.is_some() && has_neighbor,

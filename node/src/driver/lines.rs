@@ -19,13 +19,15 @@ pub(super) fn say(line: &Line, now: Time, scripts: &Scripts) {
         Line::Error(message) => say!("error: {message}"),
         // `local` logs only warnings, but these waits can last minutes.
         Line::Waiting(wait)
-            if matches!(wait.on, Awaited::LastSteps | Awaited::Round)
+            if matches!(wait.on, Awaited::LastSteps | Awaited::Round | Awaited::Progress)
                 && enabled!(Level::WARN)
                 && !enabled!(Level::INFO) =>
         {
             say!("{}", WaitLine::new(wait, now));
         }
-        Line::Waiting(wait) if wait.deadline().is_some() => info!("{}", WaitLine::new(wait, now)),
+        Line::Waiting(wait) if wait.deadline().is_some() || wait.on == Awaited::Progress => {
+            info!("{}", WaitLine::new(wait, now))
+        }
         Line::Waiting(wait) => say!("{}; Ctrl-C ends this", WaitLine::new(wait, now)),
         Line::TimeUp(awaited) => say!("error: time is up while waiting for {awaited}"),
         Line::Overdue(awaited) => {

@@ -41,12 +41,13 @@ fn dot(a: &[f32], b: &[f32]) -> f64 {
 }
 
 impl Columns {
-    /// Its text for a neighbor: each number as a bfloat16, in hexadecimal. So the most columns fit a request.
+    /// Its text for a neighbor: each number as a bfloat16, in hexadecimal. So the most columns fit
+    /// a request.
     pub(crate) fn to_text(&self) -> String {
         let numbers =
-            self.0.iter().take(COLUMNS_MAX).flat_map(|own| own.0.into_iter().chain(own.1));
+            self.0.iter().take(COLUMNS_MAX).flat_map(|column| column.0.into_iter().chain(column.1));
         hex::encode(Vec::from_iter(
-            numbers.flat_map(|own| ((own.to_bits() >> 16) as u16).to_le_bytes()),
+            numbers.flat_map(|number| ((number.to_bits() >> 16) as u16).to_le_bytes()),
         ))
     }
 
@@ -71,9 +72,10 @@ impl Columns {
 
     /// The sums of the squared means, and of the squared errors.
     fn squares(&self) -> [f64; 2] {
-        let sum =
-            |part: fn(&Column) -> &[f32]| self.0.iter().map(|own| dot(part(own), part(own))).sum();
-        [sum(|own| &own.0), sum(|own| &own.1)]
+        let sum = |part: fn(&Column) -> &[f32]| {
+            self.0.iter().map(|column| dot(part(column), part(column))).sum()
+        };
+        [sum(|column| &column.0), sum(|column| &column.1)]
     }
 
     /// Standardized features differ only in what they say about the labels.
@@ -100,7 +102,7 @@ impl Columns {
 
     /// The logarithm of each column's scale, relative to the median one.
     fn scales(&self) -> Vec<f64> {
-        let scales = Vec::from_iter(self.0.iter().map(|own| dot(&own.1, &own.1).sqrt()));
+        let scales = Vec::from_iter(self.0.iter().map(|column| dot(&column.1, &column.1).sqrt()));
         let mut sorted = scales.clone();
         sorted.sort_by(f64::total_cmp);
         let median = sorted[(sorted.len() - 1) / 2];

@@ -1,8 +1,10 @@
 //! Training scripts that keep their own loop, optimizer and data. `node/docs/reference/program-protocols.md` has what node and script say to each other.
 //!
-//! `process` starts the scripts of this machine. It gives them the Python `package` that hooks into their optimizers, and all but
-//! the first a `mirror` of the working directory. A `shell` script keeps the hooks. A `session` exchanges `message`s and weights with one script.
-//! A `sketch` stands for a tensor that it does not train, and `columns` for its input features. A `tail` keeps its last lines.
+//! `process` starts the scripts of this machine. It gives them the Python `package` that hooks into
+//! their optimizers, and all but the first a `mirror` of the working directory. A `shell` script
+//! keeps the hooks. A `session` exchanges `message`s and weights with one script. A `sketch` stands
+//! for a tensor that it does not train, and `columns` for its input features. A `tail` keeps its
+//! last lines.
 
 pub(crate) mod columns;
 pub mod message;

@@ -136,8 +136,8 @@ impl Answer {
                 .into(),
             fewest_liars: cases
                 .iter()
-                .filter(|own| own.grade == Grade::Fails)
-                .map(|own| own.liars)
+                .filter(|judgment| judgment.grade == Grade::Fails)
+                .map(|judgment| judgment.liars)
                 .min(),
             main: main.cloned(),
             scores: Vec::new(),
@@ -155,8 +155,9 @@ impl Answer {
         plan.liars.clone_from(&case.liars);
         let tolerance = plan.tolerance();
         answer.findings.extend([tolerance.of_rule(), tolerance.of_graph()]);
-        if let Some(own) =
-            design.judge(case, Kind::Undefended, results).filter(|own| own.limit.is_some())
+        if let Some(own) = design
+            .judge(case, Kind::Undefended, results)
+            .filter(|judgment| judgment.limit.is_some())
         {
             let cost = design.criterion.scale.cost(own.cost);
             answer.findings.push(match (own.end, own.grade) {

@@ -23,8 +23,9 @@ const KEPT_DEFAULTS: [&str; 6] = ["method", "rates", "rounds", "seed", "seeds", 
 const USUAL_ATTACKS: [&str; 7] =
     ["sign-flip", "scaled-sign-flip", "alie", "foe", "label-flip", "silent", "equivocation"];
 
-/// Find out whether a network withstands faulty nodes. It runs clean, with the liars silent, attacked, and attacked
-/// without a defense, and ends with a verdict. Without --faulty, it searches for the fewest liars that break the run
+/// Find out whether a network withstands faulty nodes. It runs clean, with the liars silent,
+/// attacked, and attacked without a defense, and ends with a verdict. Without --faulty, it searches
+/// for the fewest liars that break the run
 #[derive(Clone, Debug, Args)]
 pub(crate) struct StudyArgs {
     // It is read first, while the matches still have all flags.
@@ -42,7 +43,8 @@ pub(crate) struct StudyArgs {
     /// Use real sockets instead of the simulator
     #[arg(long)]
     pub real: bool,
-    /// The attacks that are tried without --faulty, separated by commas: KIND[:FACTOR], or a Python file
+    /// The attacks that are tried without --faulty, separated by commas: KIND[:FACTOR], or a Python
+    /// file
     #[arg(long, value_delimiter = ',', default_values = USUAL_ATTACKS, conflicts_with = "faulty")]
     pub attacks: Vec<Attack>,
     /// Repeat the study with each of these aggregation rules, such as nna,median,krum

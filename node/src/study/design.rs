@@ -70,8 +70,8 @@ impl Design {
         let mut try_case = |name: String, liars: Liars| {
             let case = Case { variant, name, liars };
             let judgment = self.judge(&case, Kind::Attacked, results);
-            let telling = judgment.as_ref().filter(|own| own.limit.is_some());
-            let breaks = telling.map(|own| own.grade == Grade::Fails);
+            let telling = judgment.as_ref().filter(|judgment| judgment.limit.is_some());
+            let breaks = telling.map(|judgment| judgment.grade == Grade::Fails);
             cases.push((case, judgment));
             breaks
         };

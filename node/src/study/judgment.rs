@@ -66,9 +66,9 @@ impl Criterion {
     /// Judges the runs of at least one seed.
     pub(super) fn judge(&self, runs: &[Runs<'_>], topology: &Topology, liars: &Liars) -> Judgment {
         let scale = &self.scale;
-        let breach = |own: &Runs<'_>| own.attacked.breach(topology, liars);
+        let breach = |seed: &Runs<'_>| seed.attacked.breach(topology, liars);
         let costliest = runs.iter().max_by(|a, b| a.cost(scale).total_cmp(&b.cost(scale)));
-        let worst = runs.iter().find(|own| breach(own).is_some()).or(costliest).expect("a seed");
+        let worst = runs.iter().find(|seed| breach(seed).is_some()).or(costliest).expect("a seed");
         let seed = worst.seed;
         let cost = worst.cost(scale);
         let judgment = |grade, reason, limit| Judgment {
@@ -79,14 +79,14 @@ impl Criterion {
             cost,
             limit,
         };
-        if let Some(own) = runs.iter().find(|own| own.clean.end != End::Finished) {
+        if let Some(own) = runs.iter().find(|seed| seed.clean.end != End::Finished) {
             return judgment(
                 Grade::Unclear,
                 format!("Even without faults, {}.", own.clean.end),
                 None,
             );
         }
-        let clean = runs.iter().map(|own| own.clean.score).sum::<f64>() / runs.len() as f64;
+        let clean = runs.iter().map(|seed| seed.clean.score).sum::<f64>() / runs.len() as f64;
         let limit = self.max_cost / 100.0 * scale.learned(clean);
         if let Some(breach) = breach(worst) {
             return judgment(Grade::Fails, format!("With seed {seed}, {breach}."), Some(limit));
@@ -94,7 +94,7 @@ impl Criterion {
         if let Some(doubt) = scale.doubt(clean) {
             return judgment(Grade::Unclear, doubt, None);
         }
-        let references = runs.iter().map(|own| own.reference(scale));
+        let references = runs.iter().map(|seed| seed.reference(scale));
         let spread =
             references.clone().fold(f64::MIN, f64::max) - references.fold(f64::MAX, f64::min);
         let mut reason = format!(
@@ -109,7 +109,7 @@ impl Criterion {
         );
         let grade = if cost <= limit {
             Grade::Holds
-        } else if cost <= spread && runs.iter().any(|own| own.cost(scale) <= limit) {
+        } else if cost <= spread && runs.iter().any(|seed| seed.cost(scale) <= limit) {
             reason += &format!(
                 " But the seeds differ by {} even without an attack, so that may be chance.",
                 scale.cost(spread)
@@ -134,7 +134,7 @@ mod tests {
     /// Each seed has the scores of its clean, silent and attacked runs. `change` gets the first three.
     fn grade(scores: &[[f64; 3]], change: fn(&mut [Outcome; 3])) -> Grade {
         let outcome = |score| Outcome { score, ..Outcome::default() };
-        let mut outcomes = Vec::from_iter(scores.iter().map(|own| own.map(outcome)));
+        let mut outcomes = Vec::from_iter(scores.iter().map(|score| score.map(outcome)));
         change(&mut outcomes[0]);
         let runs = outcomes.iter().map(|[clean, silent, attacked]| Runs {
             seed: 1,

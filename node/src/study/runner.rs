@@ -74,7 +74,8 @@ impl Runner {
 
     fn slot(&self, key: PlanKey) -> PlanSlot {
         let mut plans = self.plans.lock();
-        let known = plans.iter().position(|(own, _)| *own == key).and_then(|at| plans.remove(at));
+        let known =
+            plans.iter().position(|(planned, _)| *planned == key).and_then(|at| plans.remove(at));
         let slot = known.map(|(_, slot)| slot).unwrap_or_default();
         plans.push_back((key, Arc::clone(&slot)));
         if plans.len() > PLANS_MAX {

@@ -56,10 +56,10 @@ pub(super) fn csv(runner: &Runner, design: &Design, results: &Results) -> Result
             end: outcome.end,
             rounds: outcome.rounds,
             score: outcome.score,
-            liars_rounds_left_out: liars().map(|own| own.rounds_left_out).sum(),
-            liars_excluded: liars().filter_map(|own| own.excluded_from_round).count(),
-            honest_rounds_left_out: honest().map(|own| own.rounds_left_out).sum(),
-            honest_excluded: honest().filter_map(|own| own.excluded_from_round).count(),
+            liars_rounds_left_out: liars().map(|member| member.rounds_left_out).sum(),
+            liars_excluded: liars().filter_map(|member| member.excluded_from_round).count(),
+            honest_rounds_left_out: honest().map(|member| member.rounds_left_out).sum(),
+            honest_excluded: honest().filter_map(|member| member.excluded_from_round).count(),
         })?;
     }
     Ok(table.into_inner()?)

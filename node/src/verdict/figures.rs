@@ -31,7 +31,7 @@ struct Spread {
 
 /// A curve's score at a round, between its points. After its end, the last score stays.
 fn score_at(curve: &[(u64, f64)], round: f64) -> Option<f64> {
-    let after = curve.partition_point(|(own, _)| *own as f64 <= round);
+    let after = curve.partition_point(|(at, _)| *at as f64 <= round);
     let &(from, before) = curve.get(after.saturating_sub(1))?;
     Some(match curve.get(after) {
         Some(&(to, next)) if to > from => {
@@ -64,11 +64,12 @@ impl Series<'_> {
 /// series is the reference, which sets the axis.
 pub(crate) fn curves(series: &[Series<'_>], measure: Measure) -> Result<String> {
     let spreads = Vec::from_iter(series.iter().map(Series::spreads));
-    let last = spreads.iter().flatten().map(|own| own.round).fold(1.0, f64::max);
+    let last = spreads.iter().flatten().map(|spread| spread.round).fold(1.0, f64::max);
     let (low, high) = match measure {
         Measure::Accuracy | Measure::Determination => (0.0, 1.0),
         _ => {
-            let scores = spreads.iter().take(1).flatten().map(|own| own.mean.clamp(-1e30, 1e30));
+            let scores =
+                spreads.iter().take(1).flatten().map(|spread| spread.mean.clamp(-1e30, 1e30));
             let low = scores.clone().reduce(f64::min).unwrap_or(0.0);
             let high = scores.fold(low, f64::max);
             let room = 0.2 * (high - low).max(1e-6 * (1.0 + high.abs()));
@@ -98,12 +99,13 @@ pub(crate) fn curves(series: &[Series<'_>], measure: Measure) -> Result<String> 
         .draw()?;
     for (&Series { name, color, .. }, spreads) in series.iter().zip(&spreads) {
         let line = |score: fn(&Spread) -> f64| {
-            spreads.iter().map(move |own| (own.round, score(own).clamp(low, high)))
+            spreads.iter().map(move |spread| (spread.round, score(spread).clamp(low, high)))
         };
-        let band = Vec::from_iter(line(|own| own.low).chain(line(|own| own.high).rev()));
+        let band =
+            Vec::from_iter(line(|spread| spread.low).chain(line(|spread| spread.high).rev()));
         chart.draw_series([Polygon::new(band, color.mix(0.18))])?;
         chart
-            .draw_series(LineSeries::new(line(|own| own.mean), color.stroke_width(2)))?
+            .draw_series(LineSeries::new(line(|spread| spread.mean), color.stroke_width(2)))?
             .label(name)
             .legend(move |(x, y)| PathElement::new([(x, y), (x + 20, y)], color.stroke_width(3)));
     }

@@ -103,9 +103,9 @@ impl Outcome {
 
     /// Whether a node was left out or excluded for at least three quarters of the run.
     pub(crate) fn has_rejected(&self, node: usize) -> bool {
-        self.members.get(node).is_some_and(|own| {
-            let until = own.excluded_from_round.unwrap_or(self.rounds);
-            4 * until.saturating_sub(own.rounds_left_out) <= self.rounds
+        self.members.get(node).is_some_and(|member| {
+            let until = member.excluded_from_round.unwrap_or(self.rounds);
+            4 * until.saturating_sub(member.rounds_left_out) <= self.rounds
         })
     }
 
@@ -114,7 +114,7 @@ impl Outcome {
     pub(crate) fn findings(&self, topology: &Topology, liars: &Liars) -> Vec<String> {
         let mut findings = Vec::new();
         for (&node, attack) in liars {
-            let fate = match self.members.get(node).and_then(|own| self.fate(own)) {
+            let fate = match self.members.get(node).and_then(|member| self.fate(member)) {
                 Some(fate) => fate,
                 None => "neither left out nor excluded".into(),
             };

@@ -6,8 +6,9 @@ mod world;
 use rumormill_base::time::Time;
 
 use crate::{
-    Action, Aftermath, Awaited, DEADLINES, Event, Failure, Found, Job, Line, Means, Restarts,
-    ScriptOrder, ScriptPhase, Scripts, Settings, Signal, Standing, Stop, Supervisor,
+    Action, Aftermath, Awaited, DEADLINES, Event, Failure, Found, Job, Limit, Line, Means,
+    Restarts, ScriptOrder, ScriptPhase, Scripts, Settings, Signal, Standing, Stop, Supervisor,
+    Then, Wait,
 };
 
 const FOREGROUND: Settings =
@@ -98,6 +99,17 @@ fn a_script_waits_briefly_for_voters_that_are_away_and_long_for_those_that_are_t
             "{phase:?} {has_met} {has_voters}"
         );
     }
+}
+
+#[test]
+fn a_run_that_stands_still_names_its_limit() {
+    let mut story = Story::running(FOREGROUND);
+    story.tell(Event::Node(Standing::default()));
+    let stalling = Standing { stall_limit: Some(seconds(900)), ..Standing::default() };
+    let wait =
+        Wait { on: Awaited::Progress, until: Limit::Silence(seconds(900)), then: Then::Stalled };
+    assert_eq!(story.tell(Event::Node(stalling)), [Action::Say(Line::Waiting(wait))]);
+    assert_eq!(story.tell(Event::Node(stalling)), []);
 }
 
 #[test]

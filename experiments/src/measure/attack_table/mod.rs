@@ -3,8 +3,8 @@
 //! Each result is compared with a fault-free run, in which the honest nodes train alone with the same rounds and the
 //! same seed.
 //!
-//! Every cell is a run of the simulator or, with `--sockets`, of the daemon over real sockets. [`rumormill_node::study`]
-//! runs and observes both.
+//! Every cell is a run of the simulator or, with `--sockets`, of the daemon over real sockets.
+//! [`rumormill_node::study`] runs and observes both.
 
 mod attack;
 mod placement;

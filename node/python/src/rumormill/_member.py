@@ -8,7 +8,6 @@ If that would take long, or the run lacks many of its steps, it keeps its own we
 The member keeps no time limit. It says when it is blocked, and the node's supervisor ends a wait that lasts too long.
 """
 
-import sys
 import time
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
@@ -17,38 +16,27 @@ from typing import Any, NamedTuple
 
 import torch
 
+from . import _notes as notes
 from ._backup import Backup
 from ._columns import Columns
 from ._copies import replace_copies
 from ._fragments import Fragments, Part
-from ._generators import warn_of_unseeded
 from ._group import Group
 from ._held_out import HeldOut
 from ._length import Length
 from ._link import Alone, Channel, Link
 from ._looks import Looks
 from ._orthogonal import Orthogonalizer
-from ._privacy import WARNING as PRIVACY_WARNING
-from ._privacy import is_private
+from ._rate_search import RateSearch
 from ._recovery import WINDOW, Brake, Losses
 from ._round import Round
-from ._steps import RANGE_STEPS, RangeTest, StepCounter
-from ._tensors import assign
-from ._watch import Seeds, Watch, warn
+from ._steps import StepCounter
+from ._watch import Seeds, Watch
 from ._weights import Weights
 from ._writes import Writes
 
-# A script that comes after this number of the run's steps is told that its schedule begins anew.
-LATE_STEPS = 100
-# A script that has less than this part of the run's steps at its end is told so.
-BEHIND = 0.75
 # A report has room for this number of steps.
 STEPS_MAX = 65535
-LATE_NOTE = "your script begins its own schedule, unless it resumes from a checkpoint or follows `run.step`"
-SEED_NOTE = (
-    "each member draws other random numbers since its first training. If your script splits its rows anew at random, "
-    "set a seed before that"
-)
 # From this step on, the agreed model is probed. Probes are at least this number of steps apart, and grow rarer.
 PROBED_FROM, PROBED_APART, PROBES_PER_DOUBLING = 100, 25, 10
 # The bytes that a node needs for each parameter, as in `session.rs`.
@@ -92,7 +80,7 @@ class Member:
         if not first or first["do"] == "alone":
             raise Alone
         self._fragments, self._watch = Fragments(weights), Watch(weights)
-        self._counter, self._range_test = StepCounter(weights), RangeTest()
+        self._counter = StepCounter(weights)
         self._looks = Looks(weights, self._fetch, self._may_look, writes, group)
         # The calls that an exchange has yet to make. They remain if Ctrl-C interrupts it.
         self._pending_calls: list[Callable[[], None]] = []
@@ -102,9 +90,8 @@ class Member:
         self._columns = Columns(weights)
         # The order that has brought an agreed model, as long as no step has counted since.
         self._given: dict[str, Any] | None = None
-        # The steps of a search for the learning rate that is under way, and the steps after the run's end.
-        self._tested, self._undone = 0, 0
-        self._before_test: list[torch.Tensor] = []
+        self._search = RateSearch(weights, writes, self._length, self._before_search)
+        self._undone = notes.StepsAfterEnd()
         # A hash of the weights that were given, and what the script has held at its end.
         self._given_hash, self._loads = "", True
         self._farewell: dict[str, Any] | None = None
@@ -117,13 +104,11 @@ class Member:
         if first["do"] == "start":
             self._obey_next(waits=True)
         weights.note_start()
-        if Seeds.are_given() and link and not Seeds.has_told:
-            Seeds.has_told = True
-            print(f"note: {SEED_NOTE}", file=sys.stderr)
+        if link:
+            notes.tell_of_given_seeds()
         self._seeds = Seeds.take_over(self.number, self.step, group)
         if link:
-            warn_of_unseeded()
-            warn(PRIVACY_WARNING if is_private() else None)
+            notes.warn_at_start()
         self._orthogonalizer.earlier_steps = group.share(max(self.step, self._length.resumed_at))
         self._go_on()
         writes.begin()
@@ -138,7 +123,7 @@ class Member:
     @property
     def is_testing(self) -> bool:
         """Whether a search for the learning rate is under way. It is a part of the training that follows it."""
-        return self._tested > 0
+        return self._search.is_under_way
 
     def log(self, loss: Any, held_out: Any) -> None:
         self._losses.log(loss, held_out)
@@ -162,7 +147,7 @@ class Member:
         """Returns whether the optimizer trains this member's model."""
         if not self._counter.enter(optimizer):
             return False
-        if self._counter.depth == 1 and not self._follow_test(optimizer):
+        if self._counter.depth == 1 and not self._search.follow(optimizer, self._round, may_begin=not self._given):
             self._is_at_agreed = self._looks.shown is not None and not self._writes.is_counted()
             self._looks.hide()
             if self._writes.is_load():
@@ -179,7 +164,7 @@ class Member:
         self._brake.after_step()
         self._orthogonalizer.after_step()
         try:
-            if not self._tested:
+            if not self.is_testing:
                 self._count(steps, loss)
         finally:
             self._writes.note()
@@ -187,7 +172,8 @@ class Member:
     def _count(self, steps: int, loss: Any) -> None:
         self._resume()
         if self._given and (self.is_finished or not steps):
-            return self._undo(steps)
+            self._undone.add(steps, self.step)
+            return self._load()
         if not steps:
             # With several optimizers, one's loss may be another's gain.
             self._losses.is_meaningful = False
@@ -227,7 +213,7 @@ class Member:
     def leave(self) -> None:
         """Sends the last steps, and waits for the agreed model with them. Weights that the script has written stay."""
         self._resume()
-        self._report_undone()
+        self._undone.report()
         keeps = not self._weights.trained or self._node.group.share(self._has_own_choice())
         if keeps:
             self.note_end()
@@ -290,7 +276,7 @@ class Member:
 
     def close(self, has_next: bool = False, has_others: bool = False) -> None:
         """Leaves the run, maybe for the next training. The script `has_others` if it has trained some models alone."""
-        self._report_undone()
+        self._undone.report()
         if has_next or self.is_dismissed:
             self._farewell = {"weights": "alone" if self.is_dismissed else "own"}
         self.note_end()
@@ -425,7 +411,7 @@ class Member:
         self._backup.before_replacing()
         replace_copies(self._weights, numbers)
         if self._node.link and is_told:
-            print("note: your script goes on from the run's weights, instead of its own", file=sys.stderr)
+            notes.note("your script goes on from the run's weights, instead of its own")
 
     def _keep_lead(self, order: dict[str, Any]) -> dict[str, Any]:
         """Takes the merge out of the first round's order if the weights are ahead. Their lead counts as steps."""
@@ -453,8 +439,8 @@ class Member:
             self._brake.reset()
             self._losses.roll_back()
         is_resumed = self._length.resumed_at > 0 or "leads" in order
-        if now.number == 1 and order["step"] >= LATE_STEPS and self._node.link and not is_resumed:
-            print(f"note: the run is at step {order['step']}; {LATE_NOTE}", file=sys.stderr)
+        if now.number == 1 and self._node.link and not is_resumed:
+            notes.tell_if_late(order["step"])
         if replaces and now.number == 1:
             self._give_up_first_weights(numbers)
         elif (replaces and not order["reset"]) or order.get("drops"):
@@ -486,24 +472,14 @@ class Member:
         if order["do"] == "finish" and self._node.link and not self._weights.is_dropped:
             # A slow member has had no last cut.
             self._watch.check_unshared(self._round.number, is_last=True)
-        if order["do"] == "finish" and not order.get("is_own"):
-            self._tell_if_cut_short(order["step"])
+        if order["do"] == "finish" and self._node.link and not order.get("is_own"):
+            notes.tell_if_cut_short(self._length, order["step"])
         self._given, self.step, self.is_finished = order, order["step"], order["do"] == "finish"
         self._round.ahead = 0
         self._weights.thaw(order.get("frozen", 0))
         self._node.group.spread(self._node.model(order["offset"]))
         self._pending_calls = [self._load, self._note_given]
         self._resume()
-
-    def _tell_if_cut_short(self, run_steps: int) -> None:
-        """A model learns mostly from its fastest members. No node can measure what that means for a slow one's data."""
-        taken = self._length.position
-        if self._node.link and self._length.left and not self._length.phase and taken < BEHIND * run_steps:
-            print(
-                f"note: your script has taken {taken} steps, and the fastest one {run_steps}, so the model has learned "
-                "less from your data. If these differ from the others', it may be worse for you than training alone",
-                file=sys.stderr,
-            )
 
     def _note_unsent(self, order: dict[str, Any]) -> None:
         """Notes what the run lacks when it gives its model. That may be older than the script's weights."""
@@ -533,45 +509,14 @@ class Member:
             self._pending_calls[0]()
             del self._pending_calls[0]
 
-    def _undo(self, steps: int) -> None:
-        if steps and not self._undone:
-            warn(
-                f"the run has ended after {self.step} steps, and your script's further steps leave the model as it is. "
-                "That is usual for a slow or late member. Otherwise, give the run a higher --max-steps, or none"
-            )
-        self._undone += steps
-        self._load()
-
-    def _report_undone(self) -> None:
-        if self._undone > 1:
-            warn(f"{self._undone} steps of your script came after the run's end, and have changed nothing")
-        self._undone = 0
-
-    def _follow_test(self, optimizer: torch.optim.Optimizer) -> bool:
-        """Whether this step belongs to a search for the learning rate. The run gets none of those."""
-        tested, self._tested = self._tested, 0 if self._given else self._range_test.note(optimizer)
-        if self._tested and not tested:
-            self._orthogonalizer.forget()
-            self._looks.hide()
-            self._before_test = self._weights.copy()
-        elif tested and not self._tested:
-            before, self._before_test = self._before_test, []
-            if self._writes.is_replacement():
-                # The script has taken the test back. A friend's checkpoint may be from before the run's start.
-                for value, own in zip(self._weights.shared()[-len(before) :], before, strict=True):
-                    assign(value, own)
-                self._round.taken = max(self._round.taken - RANGE_STEPS, 0)
-                self._length.begin_again()
-            else:
-                # The script keeps these steps, so they were a warm-up.
-                self._round.taken += tested - RANGE_STEPS
-                self._length.done += tested - RANGE_STEPS
-        return self._tested > 0
+    def _before_search(self) -> None:
+        self._orthogonalizer.forget()
+        self._looks.hide()
 
     def _may_look(self) -> bool:
         """Without sharded weights, one rank may look while the others do not. So only the first one does."""
         is_in_step = self._counter.depth > 0 or bool(self._pending_calls)
-        return not (self._given or is_in_step or self._tested) and bool(self._node.link or self._weights.is_sharded)
+        return not (self._given or is_in_step or self.is_testing) and bool(self._node.link or self._weights.is_sharded)
 
     def _fetch(self, is_asked: bool = False, is_quiet: bool = False) -> torch.Tensor | None:
         """The numbers of the agreed model. A script that `is_asked` for them gets even a stale one."""

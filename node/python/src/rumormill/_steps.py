@@ -1,7 +1,6 @@
 """Which calls of `step` are steps of the run."""
 
 import inspect
-import math
 from typing import Any, NamedTuple
 from weakref import WeakKeyDictionary
 
@@ -10,9 +9,6 @@ import torch
 from ._command import Error
 from ._watch import warn
 from ._weights import Weights, optimized
-
-# A range test multiplies its learning rate by at least this in each step. It is noticed after so many equal factors.
-RANGE_FACTOR, RANGE_STEPS = 1.02, 3
 
 
 class Known(NamedTuple):
@@ -92,19 +88,3 @@ def check(optimizer: Any) -> None:
 def check_stream() -> None:
     if torch.cuda.is_initialized() and torch.cuda.is_current_stream_capturing():
         raise Error("the steps of a CUDA graph cannot be counted; call `optimizer.step()` outside the graph")
-
-
-class RangeTest:
-    """Notices a search for the learning rate. Its steps ruin the model, and the script takes them back afterwards."""
-
-    def __init__(self) -> None:
-        self.rate, self.factor, self.steps = math.nan, math.nan, 0
-
-    def note(self, optimizer: Any) -> int:
-        """Takes the next step's learning rate. Returns the number of a test's steps with this one, or else zero."""
-        rate = optimizer.param_groups[0].get("lr")
-        rate = rate if isinstance(rate, float) and rate > 0 else math.nan
-        factor = rate / self.rate
-        is_same = factor > RANGE_FACTOR and math.isclose(factor, self.factor, rel_tol=1e-4)
-        self.rate, self.factor, self.steps = rate, factor, self.steps + 1 if is_same else 2
-        return self.steps if self.steps > RANGE_STEPS else 0

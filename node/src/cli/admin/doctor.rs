@@ -63,8 +63,9 @@ pub(crate) struct DoctorArgs {
     /// Address of a node to try
     #[arg(long, value_name = "ADDRESS", value_parser = address::parse)]
     pub peer: Vec<Multiaddr>,
-    /// With a script: run it alone, as one member and as two, and compare their held-out losses. With a code from the last line of
-    /// `rumormill doctor` on another machine: compare with that machine
+    /// With a script: run it alone, as one member and as two, and compare their held-out losses.
+    /// With a code from the last line of `rumormill doctor` on another machine: compare with that
+    /// machine
     #[arg(long, value_name = "CODE", value_parser = Findings::from_code, num_args = 0..=1)]
     compare: Option<Option<Findings>>,
     /// A training script to try for a few rounds, such as -- python train.py

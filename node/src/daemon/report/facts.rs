@@ -76,7 +76,7 @@ impl Schedule {
     ) -> Option<String> {
         let manifest = protocol.manifest();
         let state = protocol.state();
-        manifest.sparse.as_ref().filter(|own| own.overlap && manifest.has_scripts())?;
+        manifest.sparse.as_ref().filter(|sparse| sparse.overlap && manifest.has_scripts())?;
         let members = state.on_duty(manifest)?;
         if self.members != members.len() {
             *self = Schedule {

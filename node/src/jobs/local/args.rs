@@ -74,8 +74,9 @@ pub(crate) struct LocalArgs {
     /// Use QUIC instead of TCP
     #[arg(long)]
     pub quic: bool,
-    /// Make nodes misbehave: COUNT:KIND[:FACTOR] for the highest indices that the graph can spare, or
-    /// @NODE:KIND[:FACTOR] for one node, by its name or index; kinds are sign-flip, alie, label-flip, equivocation, silent, …
+    /// Make nodes misbehave: COUNT:KIND[:FACTOR] for the highest indices that the graph can spare,
+    /// or @NODE:KIND[:FACTOR] for one node, by its name or index; kinds are sign-flip, alie,
+    /// label-flip, equivocation, silent, …
     #[arg(long, value_name = "SPEC", value_delimiter = ',')]
     pub faulty: Vec<Role>,
     /// Run without faults first, to measure what they cost
@@ -93,7 +94,8 @@ pub(crate) struct LocalArgs {
     /// Write the model to a new folder at the end, for PyTorch or transformers
     #[arg(long, value_name = "FOLDER", conflicts_with = "processes")]
     pub export: Option<PathBuf>,
-    /// Write the run's curve as a CSV file: time, round, losses, accuracy and bytes. Vector algorithms have their consensus distance
+    /// Write the run's curve as a CSV file: time, round, losses, accuracy and bytes. Vector
+    /// algorithms have their consensus distance
     #[arg(long, value_name = "FILE")]
     pub trace: Option<PathBuf>,
     /// Print one JSON object, and nothing else, on stdout

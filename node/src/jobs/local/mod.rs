@@ -123,7 +123,7 @@ fn train(args: &LocalArgs, topology: &Topology, remote: &Remote) -> Result<u8> {
         }
         let lines =
             runtime.block_on(tasks(plan, members.clone(), results, &mut Vec::new(), remote))?;
-        Ok(Ended { lines, folder: results.and_then(|own| own.path()).map(Path::to_owned) })
+        Ok(Ended { lines, folder: results.and_then(|results| results.path()).map(Path::to_owned) })
     };
     let mut baseline = None;
     let mut baseline_accuracy = None;

@@ -130,7 +130,7 @@ pub(super) async fn tasks(
         if setup.follows_history {
             setup.on_model = on_model.take();
             setup.history_files = HistoryFiles {
-                metrics: results.and_then(|own| Some(own.path()?.join("metrics.jsonl"))),
+                metrics: results.and_then(|results| Some(results.path()?.join("metrics.jsonl"))),
                 tensorboard: args.show.curves(&curves),
             };
         }
@@ -213,7 +213,7 @@ async fn end_with(sessions: Vec<Arc<Session>>, honest: Vec<Handle>, all: Vec<Han
     all.iter().for_each(Handle::stop);
 }
 
-/// Shows progress on stderr until it is aborted: a bar on a terminal, otherwise a line every few seconds. A script's own output
+/// Shows progress on stderr until it is aborted: a bar on a terminal, otherwise a line every few seconds while it moves. A script's own output
 /// gets no bar in its way, and few lines.
 async fn watch(handles: Vec<Handle>, has_scripts: bool) {
     let terminal = std::io::stderr().is_terminal() && !has_scripts;
@@ -223,6 +223,7 @@ async fn watch(handles: Vec<Handle>, has_scripts: bool) {
     bar.set_style(ProgressStyle::with_template(style).expect("a valid template"));
     let started = Instant::now();
     let mut printed_at = Instant::now();
+    let mut printed = String::new();
     loop {
         tokio::time::sleep(Duration::from_millis(200)).await;
         let progress: Vec<_> =
@@ -236,8 +237,9 @@ async fn watch(handles: Vec<Handle>, has_scripts: bool) {
         bar.set_length(if view.rounds > 0 { view.rounds } else { u64::MAX });
         bar.set_position(view.round);
         let quality = view.quality().map(|quality| quality + ", ").unwrap_or_default();
-        let left =
-            view.seconds_left.map(|left| format!(", {} left", span(left))).unwrap_or_default();
+        // After the last round, nobody knows how long the votes take.
+        let left = view.seconds_left.filter(|left| *left > 0.0);
+        let left = left.map(|left| format!(", {} left", span(left))).unwrap_or_default();
         let rate = if has_scripts {
             format!("{} sent", Bytes(view.bytes_sent as f64))
         } else {
@@ -245,8 +247,9 @@ async fn watch(handles: Vec<Handle>, has_scripts: bool) {
         };
         let message = format!("{}  {quality}{rate}{left}", view.progress());
         bar.set_message(message.clone());
-        if !terminal && printed_at.elapsed() > pause {
+        if !terminal && printed_at.elapsed() > pause && printed != view.progress() {
             printed_at = Instant::now();
+            printed = view.progress();
             say!("{message}");
         }
     }

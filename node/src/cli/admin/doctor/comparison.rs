@@ -114,7 +114,7 @@ fn conclusion(outcomes: &[Outcome]) -> Result<String> {
     for warning in outcomes[outcomes.len() - 1].printed.warnings() {
         writeln!(text, "warning: {warning}")?;
     }
-    let losses = Vec::from_iter(outcomes.iter().filter_map(|own| own.held_out));
+    let losses = Vec::from_iter(outcomes.iter().filter_map(|outcome| outcome.held_out));
     if let [alone, one, two] = losses[..] {
         return Ok(text + &verdict(alone, one, two));
     }
