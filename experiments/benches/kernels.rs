@@ -289,8 +289,15 @@ fn local_steps(title: &str, objective: Arc<dyn Objective>, population: usize) {
     let (node, gradient) = (NodeId([2; 32]), Gradient::Backprop);
     let path = Some(LocalPath { steps: STEPS, rate: 1e-6 });
     let slots = (0..manifest.subspace.slots_per_round).map(Slot).collect();
-    let assignment =
-        Assignment { round: Round(0), slots, owner: node, rows: gradient, gradient, path };
+    let assignment = Assignment {
+        round: Round(0),
+        slots,
+        owner: node,
+        rows: gradient,
+        gradient,
+        path,
+        probes: None,
+    };
     let (state, own) = (base.clone(), Arc::clone(&objective));
     let task = Task { objective, rows: None, population, base, threads: 1 };
     let mut learner = Learner::new(task, &manifest);

@@ -106,7 +106,7 @@ enum Order {
 #[derive(Clone, Debug, PartialEq)]
 pub(super) struct Column {
     pub(super) kind: Kind,
-    mark: DecimalMark,
+    pub(super) mark: DecimalMark,
     order: Order,
 }
 
@@ -364,7 +364,11 @@ impl Clues {
     }
 
     /// The column, if it holds numbers.
-    fn as_numbers(&self, marks: &[DecimalMark], separator: u8) -> Result<Column, Unclear> {
+    pub(super) fn as_numbers(
+        &self,
+        marks: &[DecimalMark],
+        separator: u8,
+    ) -> Result<Column, Unclear> {
         let mark = match self.mark() {
             Some(mark) => mark,
             // Some cells have one mark, and some the other.

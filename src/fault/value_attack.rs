@@ -135,8 +135,15 @@ mod tests {
         };
         let gradient = Gradient::Probe;
         let (slots, owner) = ([Slot(2), Slot(7)].into(), NodeId([0; 32]));
-        let assignment =
-            Assignment { round: Round(1), slots, owner, rows: gradient, gradient, path: None };
+        let assignment = Assignment {
+            round: Round(1),
+            slots,
+            owner,
+            rows: gradient,
+            gradient,
+            path: None,
+            probes: None,
+        };
         let mut asked = Vec::new();
         let mut tell = |value_attack: &mut ValueAttack| {
             value_attack.grads(&assignment, |whose| {

@@ -47,6 +47,9 @@ impl Change {
         let mut updates = Vec::new();
         for change in changes {
             match change {
+                Change::Subspace(change) if state.layout().has_doubles() => {
+                    state.add_words(&change.from, &change.to);
+                }
                 Change::Subspace(change) => updates.push(change.update(basis)),
                 Change::Sparse { update, is_undone } => update.apply(state, *is_undone, threads),
             }

@@ -5,7 +5,7 @@ use crate::base::id::{NodeId, Round};
 use crate::model::objective::{Minibatch, Objective};
 use crate::model::params::{Mark, State};
 use crate::run::manifest::Manifest;
-use crate::subspace::black_box;
+use crate::subspace::black_box::Domain;
 use crate::subspace::job::{Assignment, SimulatedMember, Trail};
 use crate::subspace::learning_rate::Distance;
 use crate::subspace::projected_gradient::Gradient;
@@ -23,7 +23,8 @@ pub(super) struct Projecting {
     pub(super) slots: usize,
     /// See [`Manifest::probe_factor`].
     probe_factor: usize,
-    is_black_box: bool,
+    /// The parameters of a black box.
+    domain: Option<Domain>,
     /// The base model, if the distance from it is needed.
     base: Option<State>,
     /// The model of two heights ago, on which the assignments of others are repeated. Only a member that audits has one.
@@ -43,7 +44,7 @@ impl Projecting {
         Projecting {
             slots: manifest.subspace.slots_per_round as usize,
             probe_factor: manifest.probe_factor(),
-            is_black_box: manifest.is_black_box(),
+            domain: manifest.black_box.as_ref().map(Domain::new),
             base: manifest.subspace.step_auto.then(|| base.clone()),
             trailing: None,
             written: None,
@@ -108,8 +109,8 @@ impl Learner {
             round: assignment.round,
             slots: &assignment.slots[..],
         };
-        if self.projecting.is_black_box {
-            return black_box::differences(&*self.objective, &self.state, along, &mut self.scratch);
+        if let Some(domain) = &self.projecting.domain {
+            return domain.slopes(&*self.objective, &self.state, along, assignment.probes.as_ref());
         }
         let rows = self.rows.clone();
         let (node, rows) = match simulated {
@@ -233,7 +234,15 @@ mod tests {
     fn assignment() -> Assignment {
         let (owner, slots) = (NodeId([2; 32]), [Slot(3), Slot(5), Slot(9)].into());
         let gradient = Gradient::Probe;
-        Assignment { round: Round(9), slots, owner, rows: gradient, gradient, path: None }
+        Assignment {
+            round: Round(9),
+            slots,
+            owner,
+            rows: gradient,
+            gradient,
+            path: None,
+            probes: None,
+        }
     }
 
     /// What is measured after these changes.

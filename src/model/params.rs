@@ -27,6 +27,7 @@ use self::layout::{MAGNITUDE_LOG2_ZERO, MAGNITUDE_MAX, RESOLUTION_LOG2, lsb_log2
 use rumormill_base::float::pow2_f64;
 
 pub mod buffer;
+pub mod doubles;
 mod kernel;
 mod layout;
 #[cfg(test)]

@@ -11,8 +11,9 @@ use rumormill::fault::value::Lie;
 use rumormill::model::objective::{Evaluation, Objective, Scratch, Split};
 use rumormill::model::params::{End, State, TensorSpec};
 use rumormill::protocol::{Config, EdgeRate};
-use rumormill::run::manifest::{BlackBox, Manifest};
-use rumormill::subspace::black_box;
+use rumormill::run::manifest::{Adaptive, BlackBox, Manifest};
+use rumormill::subspace::black_box::noise::{self, NOISE_MAX};
+use rumormill::subspace::black_box::{Domain, slope};
 
 use crate::link::LinkModel;
 use crate::network::{Simulation, founders};
@@ -30,6 +31,9 @@ pub enum Task {
     /// The squared distance of 3 parameters from a point that is 50 sigmas away, with noise that no
     /// seed repeats. It starts at 75.
     NoisyBowl,
+    /// A valley of 10 parameters without noise. Its curvatures differ by a factor of a thousand. It
+    /// starts at 90,090.
+    Valley,
 }
 
 impl Task {
@@ -40,6 +44,7 @@ impl Task {
             Task::Pendulum => (81, 0.3, -450.0),
             Task::Slope => (10, 1.0, -3000.0),
             Task::NoisyBowl => (3, 0.1, -1.0),
+            Task::Valley => (10, 1.0, -1e-6),
         }
     }
 
@@ -53,6 +58,7 @@ impl Task {
             Task::Pendulum => (0..24).map(|index| swing(x, start(index))).sum::<f64>() / 24.0,
             Task::Slope => -100.0 * (squares(500.0) / 100.0).floor(),
             Task::NoisyBowl => -squares(5.0),
+            Task::Valley => -squares(3.0) - 100.0 * (x.iter().sum::<f64>() - 30.0).powi(2),
         }
     }
 }
@@ -75,47 +81,68 @@ fn swing(x: &[f64], [angle, speed]: [f64; 2]) -> f64 {
     total
 }
 
+/// The first parameters of a task.
+fn start(task: Task, seed: u64) -> Vec<f64> {
+    let mut rng = KeyedRng::from_seed("black box", seed, 0);
+    let draw = |_| match task {
+        Task::Game => rng.symmetric(1.0).signum(),
+        Task::Pendulum => (0..3).map(|_| rng.symmetric(0.3)).sum(),
+        Task::Slope | Task::NoisyBowl | Task::Valley => 0.0,
+    };
+    (0..task.shape().0).map(draw).map(f64::from).collect()
+}
+
 struct Function {
     task: Task,
-    sigmas: Vec<f64>,
+    domain: Domain,
     /// The noise that no seed repeats.
     luck: Mutex<KeyedRng>,
 }
 
+impl Function {
+    /// The noise that a run's creator finds around a point, from three twins.
+    fn noise(&self, point: &[f64], seed: u64) -> f64 {
+        let mut rng = KeyedRng::from_seed("twins", seed, 0);
+        let sigma = self.task.shape().1;
+        let twins = [(); 3].map(|()| {
+            let signs =
+                Vec::from_iter(point.iter().map(|_| f64::from(rng.symmetric(1.0).signum())));
+            let end =
+                |width: f64| point.iter().zip(&signs).map(|(at, sign)| at + width * sign).collect();
+            [rng.next_u32(), rng.next_u32()].map(|seed| {
+                let values = self.values(&[end(sigma), end(-sigma)], &[seed; 2]);
+                slope(values[0], values[1], 1.0)
+            })
+        });
+        noise::level(&twins, twins.iter().map(|[first, _]| *first)).unwrap_or(NOISE_MAX)
+    }
+}
+
 impl Objective for Function {
     fn tensors(&self) -> Vec<TensorSpec> {
-        vec![TensorSpec::new("x", &[self.sigmas.len()])]
+        vec![TensorSpec::new("x", &[self.task.shape().0])]
     }
 
     fn base(&self, seed: u64) -> Vec<f32> {
-        let mut rng = KeyedRng::from_seed("black box", seed, 0);
-        let draw = |_| match self.task {
-            Task::Game => rng.symmetric(1.0).signum(),
-            Task::Pendulum => (0..3).map(|_| rng.symmetric(0.3)).sum(),
-            Task::Slope | Task::NoisyBowl => 0.0,
-        };
-        self.sigmas.iter().map(draw).collect()
+        start(self.task, seed).into_iter().map(|value| value as f32).collect()
     }
 
-    fn losses(
-        &self,
-        state: &State,
-        ends: &[Option<End<'_>>],
-        seeds: &[u32],
-        _: &mut Scratch,
-    ) -> Vec<f64> {
+    fn losses(&self, _: &State, ends: &[Option<End<'_>>], _: &[u32], _: &mut Scratch) -> Vec<f64> {
+        vec![f64::NAN; ends.len()]
+    }
+
+    fn values(&self, points: &[Vec<f64>], seeds: &[u32]) -> Vec<f64> {
         let luck = || self.luck.lock().expect("no thread panics").unit_f64();
-        let reward = |(end, seed): (&Option<End<'_>>, &u32)| {
-            let x = black_box::point(state, *end, &self.sigmas);
+        let reward = |(x, seed): (&Vec<f64>, &u32)| {
             let mut rng = KeyedRng::from_seed("episode", (*seed).into(), 0);
             match self.task {
-                Task::Game => f64::from(luck() < self.task.score(&x)),
-                Task::Pendulum => swing(&x, [rng.unit_f64(), rng.unit_f64()]),
-                Task::Slope => self.task.score(&x),
-                Task::NoisyBowl => self.task.score(&x) - 2.55 * luck(),
+                Task::Game => f64::from(luck() < self.task.score(x)),
+                Task::Pendulum => swing(x, [rng.unit_f64(), rng.unit_f64()]),
+                Task::Slope | Task::Valley => self.task.score(x),
+                Task::NoisyBowl => self.task.score(x) - 2.55 * luck(),
             }
         };
-        ends.iter().zip(seeds).map(|call| -reward(call)).collect()
+        points.iter().zip(seeds).map(|call| -reward(call)).collect()
     }
 
     fn grads(&self, _: &State, _: &[u32], _: &mut [f32], _: &mut Scratch) -> f64 {
@@ -123,7 +150,7 @@ impl Objective for Function {
     }
 
     fn quality(&self, state: &State, _: Split, _: &mut Scratch) -> Evaluation {
-        let loss = -self.task.score(&black_box::point(state, None, &self.sigmas));
+        let loss = -self.task.score(&self.domain.point(state));
         Evaluation { loss, ..Evaluation::default() }
     }
 }
@@ -151,6 +178,9 @@ pub struct Trial {
     /// How many times slower the second member is.
     #[arg(long, default_value_t = 1)]
     pub slower: u16,
+    /// Keep the width of probes at sigma, as runs of protocol 22 do.
+    #[arg(long)]
+    pub fixed_width: bool,
 }
 
 /// How a trial has gone.
@@ -171,7 +201,16 @@ pub struct Outcome {
 impl Trial {
     /// Honest members with the defaults.
     pub fn new(task: Task, members: u16, evaluations: u64) -> Trial {
-        Trial { task, members, evaluations, lie: None, audits: 0, selection: Rule::Mean, slower: 1 }
+        Trial {
+            task,
+            members,
+            evaluations,
+            lie: None,
+            audits: 0,
+            selection: Rule::Mean,
+            slower: 1,
+            fixed_width: false,
+        }
     }
 
     /// Runs it to its end.
@@ -180,18 +219,28 @@ impl Trial {
     /// If the run does not end, or the members' models differ.
     pub fn run(&self, seed: u64) -> Outcome {
         let ((parameters, sigma, target), members) = (self.task.shape(), usize::from(self.members));
-        let (sigmas, luck) = (vec![sigma; parameters], KeyedRng::from_seed("luck", seed, 0).into());
+        let start = start(self.task, seed);
+        let mut settings = BlackBox::new(&vec![sigma; parameters], self.evaluations, members);
+        let luck = KeyedRng::from_seed("luck", seed, 0).into();
+        let mut function = Function { task: self.task, domain: Domain::new(&settings), luck };
+        if !self.fixed_width {
+            let adaptive = Adaptive { start: start.clone(), noise: function.noise(&start, seed) };
+            settings = settings.adapting(adaptive, self.evaluations, members);
+            function.domain = Domain::new(&settings);
+        }
         let mut manifest =
             Manifest { seed, founders: founders(0..members), ..Manifest::template() }
-                .with_black_box(BlackBox::new(&sigmas, self.evaluations, members));
+                .with_black_box(settings);
         let own = &mut manifest.subspace;
         (own.audit_permille, own.selection) = (self.audits, self.selection);
         own.redundancy = self.selection.usual_redundancy();
-        own.scale_exponent = if matches!(self.task, Task::Game | Task::NoisyBowl) { 0 } else { 6 };
-        let objective = Arc::new(Function { task: self.task, sigmas, luck });
-        let start = Vec::from_iter(objective.base(seed).into_iter().map(f64::from));
-        let base =
-            black_box::state(objective.tensors(), &start, &objective.sigmas).expect("it is near");
+        own.scale_exponent = match self.task {
+            Task::Game | Task::NoisyBowl => 0,
+            Task::Pendulum | Task::Slope => 6,
+            Task::Valley => 14,
+        };
+        let objective = Arc::new(function);
+        let base = objective.domain.state(objective.tensors(), &start).expect("it is near");
         let honest = members - self.lie.map_or(0, |_| members / 4);
         let spec = |node: usize| NodeSpec {
             id: Keys::simulated(node as u64).id(),
@@ -257,6 +306,32 @@ mod tests {
             let Outcome { reward, calls, .. } = Trial::new(Task::Slope, members, 4000).run(1);
             // It starts at -2,500,000.
             assert!(reward > -3000.0 && (3800..=4100).contains(&calls), "{reward} {calls}");
+        }
+    }
+
+    #[test]
+    fn probes_that_adapt_close_in_on_the_floor_of_a_valley_and_fixed_ones_do_not() {
+        for members in [1, 4] {
+            let trial = Trial::new(Task::Valley, members, 5000);
+            let adaptive = trial.run(1).reward;
+            let fixed = Trial { fixed_width: true, ..trial }.run(1).reward;
+            assert!(adaptive > -1e-9 && fixed < -1e-3, "{adaptive} {fixed}");
+        }
+    }
+
+    #[test]
+    #[ignore = "longer: takes a few seconds"]
+    fn audits_of_narrow_probes_exclude_a_liar_and_no_honest_member() {
+        let honest = Trial { audits: 50, slower: 2, ..Trial::new(Task::Valley, 4, 10_000) };
+        let attacked = Trial { lie: Some(FaultKind::LargestOpposing), slower: 1, ..honest.clone() };
+        for seed in crate::seeds(4) {
+            for (trial, liars) in [(&honest, 0), (&attacked, 1)] {
+                let Outcome { reward, excluded, .. } = trial.run(seed);
+                assert!(
+                    reward > -1e-6 && excluded == [0, liars],
+                    "seed {seed}: {reward} {excluded:?}"
+                );
+            }
         }
     }
 

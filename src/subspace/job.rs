@@ -7,6 +7,7 @@ use crate::model::direction::Basis;
 use crate::model::objective::Objective;
 use crate::model::params::Update;
 use crate::run::manifest::Manifest;
+use crate::subspace::black_box::Probes;
 use crate::subspace::projected_gradient::Gradient;
 
 /// Projected gradients to measure with one minibatch, at one state of the model.
@@ -24,6 +25,8 @@ pub struct Assignment {
     pub gradient: Gradient,
     /// The local steps along which projected gradients are measured. `None` if all of them are measured at one state.
     pub path: Option<LocalPath>,
+    /// Where the pairs of a black box are, if its probes adapt.
+    pub probes: Option<Probes>,
 }
 
 /// Steps that a member takes alone, each on a minibatch of its own.
@@ -50,7 +53,8 @@ impl Assignment {
     }
 }
 
-/// A change of the coefficients of a page's directions.
+/// A change of the coefficients of a page's directions. For a model of [doubles](crate::model::params::doubles), the
+/// "coefficients" are the differences of its words.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct PageChange {
     /// The round that the page belongs to.

@@ -1,11 +1,16 @@
 //! What all nodes agree on about a height: before it, and after it.
 
+use std::sync::Arc;
+
 use super::audit::{Sample, Watch};
+use super::black_box::noise::TwinSchedule;
+use super::black_box::{Domain, Search};
 use super::learning_rate::Lengths;
 use super::pace::Pace;
 use crate::aggregation::Reputation;
 use crate::aggregation::quorum::Duty;
 use crate::base::id::Origin;
+use crate::run::manifest::Manifest;
 use crate::run::stopping::Schedule;
 
 /// The settings of a height.
@@ -29,6 +34,8 @@ pub struct SubspaceSettings {
     pub watch: Watch,
     /// How much each member agreed with the others in earlier rounds, if the aggregation rule compares them.
     pub reputation: Vec<Option<f64>>,
+    /// When members measure twins, if the probes of a black box adapt.
+    pub twins: Option<TwinSchedule>,
 }
 
 impl SubspaceSettings {
@@ -57,12 +64,21 @@ pub struct SubspaceOutcome {
     pub reputation: Reputation,
     /// The calls of a black box up to this height.
     pub calls: u64,
+    /// The search after this height, if the probes of a black box adapt.
+    pub search: Option<Arc<Search>>,
 }
 
 impl SubspaceOutcome {
     /// Whether these numbers are possible in a run with this number of members.
-    pub fn is_plausible(&self, roster_len: usize) -> bool {
-        self.watch.is_plausible(roster_len)
+    pub fn is_plausible(&self, manifest: &Manifest, roster_len: usize) -> bool {
+        let search_fits = match (&self.search, &manifest.black_box) {
+            (Some(search), Some(settings)) if settings.adaptive.is_some() => {
+                search.is_plausible(Domain::new(settings).free(), roster_len)
+            }
+            (search, _) => search.is_none() && !manifest.has_adaptive_probes(),
+        };
+        search_fits
+            && self.watch.is_plausible(roster_len)
             && (-60..=60).contains(&self.exponent_next)
             && self.lengths.is_plausible()
             && self.audits.iter().all(Sample::is_plausible)

@@ -245,7 +245,7 @@ impl MemberUpdates {
     }
 
     /// Calls `visit` with the member and the slot of each value.
-    fn for_each(&self, slot_order: &SlotOrder, mut visit: impl FnMut(Origin, usize, f64)) {
+    pub fn for_each(&self, slot_order: &SlotOrder, mut visit: impl FnMut(Origin, usize, f64)) {
         for (origin, range) in &self.members {
             for (slot, value) in slot_order.assignment(*origin).zip(&self.values[range.clone()]) {
                 value.inspect(|value| visit(*origin, slot.0 as usize, *value));

@@ -20,10 +20,10 @@ from rates import usually
 from safetensors.numpy import load_file
 
 GUIDE = (Path(__file__).parents[2] / "docs/guides/black-boxes.md").read_text()
-CARTPOLE, _ = re.findall(r"```python\n(.*?)```", GUIDE, re.DOTALL)
+CARTPOLE, SCIPY, _ = re.findall(r"```python\n(.*?)```", GUIDE, re.DOTALL)
 PIG = (Path(__file__).parents[1] / "examples/pig.py").read_text()
-[PIG_TABLE] = re.findall(r"```csv\n(.*?)```", GUIDE, re.DOTALL)
-LOCAL, SHARE, _ = re.findall(r"^rumormill ([^#\n]*)", GUIDE, re.MULTILINE)
+PIG_TABLE, _ = re.findall(r"```csv\n(.*?)```", GUIDE, re.DOTALL)
+LOCAL, SHARE, *_ = re.findall(r"^rumormill ([^#\n]*)", GUIDE, re.MULTILINE)
 NODE = {"no_page": True, "no_mdns": True, "listen": "127.0.0.1:0"}
 
 
@@ -56,6 +56,104 @@ def test_parameters_go_far_each_at_its_own_scale_and_exports_have_them():
     assert all(np.allclose(own, result.x[name]) for name, own in load_file("found/model.safetensors").items())
     again = minimize(f, x0, sigma={"small": 1e-6, "large": 1e3}, evaluations=100, from_="found")
     assert np.isclose(again.report["loss"]["before"], result.fun, atol=0.1)
+
+
+def valley():
+    return lambda x: 100 * (x[1] - x[0] ** 2) ** 2 + (1 - x[0]) ** 2
+
+
+def test_probes_close_in_on_a_minimum_unless_the_rate_is_fixed():
+    assert minimize(valley(), [-1.2, 1], sigma=0.5, seed=1, workers=1).fun < 1e-12
+    assert minimize(valley(), [-1.2, 1], sigma=0.5, seed=1, workers=1, step=0.1).fun > 1
+
+
+def test_a_run_that_ends_worse_returns_its_start_also_in_its_file(capsys):
+    result = minimize(valley(), [1, 1], sigma=0.5, evaluations=60, export="found")
+    assert list(result.x) == [1, 1] and result.fun == 0 and result.nfev <= 60
+    assert list(load_file("found/model.safetensors")["x"]) == [1, 1]
+    assert "so the result is the start" in capsys.readouterr().err
+
+
+@pytest.mark.parametrize("flags", [{}, {"step": 0.2}])
+def test_no_call_is_outside_the_bounds_or_changes_a_fixed_parameter(flags):
+    def f(x):
+        is_allowed = 0 <= x["low"] <= 5 and x["fixed"] == 0.1 and type(x["whole"]) is int and x["whole"] <= 20
+        assert is_allowed and (x["array"].astype(float) <= 0.1).all()
+        return (x["low"] + 1) ** 2 + (x["whole"] - 7.2) ** 2 + ((x["array"] - 1) ** 2).sum()
+
+    x0 = {"low": 1, "fixed": 0.1, "whole": 20, "array": np.zeros(2, np.float32)}
+    bounds = {"low": (0, 5), "whole": (None, 20), "array": (-1, 0.1)}
+    sigma = {"fixed": 0, "whole": 1}
+    result = minimize(f, x0, sigma=sigma, bounds=bounds, integrality={"whole": True}, seed=1, workers=1, **flags)
+    assert result.dropped == 0 and result.x["whole"] == 7 and result.x["low"] < 0.05
+    assert result.x["array"].min() > 0.05
+
+
+def test_infinity_is_worse_than_any_number():
+    def f(x):
+        return ((x - [0.05, 2, 3]) ** 2).sum() if x.min() >= 0 else np.inf
+
+    result = minimize(f, np.ones(3), sigma=0.3, seed=1, workers=1)
+    assert result.fun < 1e-6 and result.dropped == 0
+
+
+def test_the_guides_call_in_the_manner_of_scipy_works():
+    found = {"np": np, "rumormill": rumormill}
+    exec(SCIPY, found)
+    assert found["result"].x["layers"] == 7 and abs(found["result"].x["gain"] - 0.3) < 0.01
+
+
+def test_only_a_function_that_asks_for_the_seed_gets_it():
+    from rumormill._minimize import Call
+
+    for f, args, expected in [
+        (lambda x: (), (), ()),
+        (lambda x, luck: (luck,), (), (9,)),
+        (lambda x, goal=3: (goal,), (), (3,)),
+        (lambda x, seed=0: (seed,), (), (9,)),
+        (lambda x, goal: (goal,), 4, (4,)),
+        (lambda x, luck, goal: (luck, goal), (4,), (9, 4)),
+        (lambda x, goal, random_seed: (goal, random_seed), (4,), (4, 9)),
+        (lambda x, goal=3, *, seed: (goal, seed), (), (3, 9)),
+        (lambda x, seeds_per_row=2: (seeds_per_row,), (), (2,)),
+        (lambda *all: all[1:], (), (9,)),
+    ]:
+        assert Call(f, args)(None, 9) == expected
+
+
+def test_a_callback_sees_the_rounds_and_can_end_the_run():
+    seen = []
+
+    def callback(intermediate_result):
+        seen.append(intermediate_result.nit)
+        if len(seen) == 50:
+            raise StopIteration
+
+    result = minimize(bowl(), callback=callback, evaluations=1e9, workers=1)
+    assert seen == list(range(1, 51)) and result.fun < 75
+    with pytest.raises(ZeroDivisionError):
+        minimize(bowl(), callback=lambda x: 1 / 0, evaluations=1e9)
+
+
+@pytest.mark.parametrize("folder", [".", "inner"])
+def test_calls_with_a_shared_scratch_file_are_kept_apart(capsys, folder):
+    os.makedirs(folder, exist_ok=True)
+
+    def simulate(x):
+        with open(own := f"{folder}/{os.getpid()}.tmp", "w") as file:
+            print(*x, file=file)
+        os.replace(own, f"{folder}/deck.txt")
+        time.sleep(0.3 if np.abs(x).max() < 0.31 and not os.path.exists("began") else 0)
+        return ((np.loadtxt(f"{folder}/deck.txt") - 3) ** 2).sum()
+
+    result = minimize(simulate, sigma=0.3, evaluations=400, nodes=2, callback=lambda x: Path("began").touch())
+    said = capsys.readouterr().err
+    usually("one at a time, as with workers=1" in said and result.fun < 0.1)
+
+
+def test_a_parameter_without_effect_is_named(capsys):
+    minimize(lambda x: (round(x[0]) - 7) ** 2 + (x[1] - 1) ** 2, [3, 0], sigma=0.3, evaluations=200)
+    assert 'makes no difference to your function for "x"[0].' in capsys.readouterr().err
 
 
 @pytest.mark.slow
@@ -116,8 +214,9 @@ def test_a_function_that_fails_ends_the_run_and_the_point_is_kept():
         assert x[0] < 2, "too far"
         return -x[0]
 
-    with pytest.raises(rumormill.Error, match=r"AssertionError.*in f, line \d+.*were dropped"):
+    with pytest.raises(rumormill.Error, match=r"AssertionError.*in f, line \d+.*were dropped") as failure:
         minimize(f, evaluations=100_000, step=0.05)
+    assert failure.value.x[0] > 1
     assert load_file("rumormill/models/function/model.safetensors")["x"][0] > 1
 
 
@@ -138,13 +237,18 @@ def test_wrong_arguments_get_a_sentence():
     for arguments, flags, expected in [
         ([bowl()], {"sigma": None}, "give sigma="),
         ([bowl()], {"sigma": -1}, "must be above 0"),
+        ([bowl()], {"sigma": 0}, "all parameters are fixed"),
+        ([bowl()], {"bounds": (1, 2)}, r"starts at 0, below its min of 1"),
+        ([bowl()], {"bounds": [(0, 1)] * 2}, "a pair per parameter"),
+        ([bowl(), {"a": 0}], {"bounds": {"b": (0, 1)}}, "x0 has no 'b'"),
+        ([bowl(), [0.5]], {"bounds": (0.2, 0.8), "integrality": True}, "there is none from 0.2 to 0.8"),
         ([bowl()], {"sigma": [1, 2]}, "one per parameter"),
-        ([bowl(), [1e9]], {}, "take a larger sigma"),
+        ([bowl(), [1e9]], {"step": 0.1}, "take a larger sigma"),
         ([bowl(), [np.nan]], {}, "only finite"),
         ([bowl(), "text"], {}, "x0 is a str"),
-        ([bowl()], {"evaluations": 5}, "at least 100"),
+        ([bowl()], {"evaluations": 5}, "at least 10 "),
         ([bowl()], {"batch": 5}, "--batch is not for --minimize"),
-        ([lambda x: 0], {}, r"write f\(x, seed\)"),
+        ([lambda x, seed, goal: 0], {}, "pass further arguments with args="),
         ([lambda x, seed: x], {}, "must return one number"),
         ([lambda x, seed: lock], {}, "cannot be copied"),
     ]:
@@ -179,6 +283,21 @@ def test_a_program_may_answer_once_and_end(person, read):
     usually(abs(parameters(*anna.files("models/*/parameters.csv"))["x"] - 3) < 1)
     assert "a black box has no rows" in anna.run("eval", 1)
     assert "only your function can use" in anna.run("predict --data x.txt", 1)
+
+
+@pytest.mark.parametrize(
+    ("table", "expected"),
+    [
+        ("a,30,0,80,4,0.0020\nb,45,42,80,4,0.001\n", "a,40,0,80,4,0.002\nb,42,42,80,4,0.001\n"),
+        ("a, int, 30.0, 0.0, 80.0, 4.0, 0.002\n", "a, int, 40, 0, 80, 4, 0.002\n"),
+        ("name;upper;lower;int\na;60;0;yes\n", "name,value,sigma,min,max,type\na,40,10,0,60,int\n"),
+    ],
+)
+def test_a_tuners_list_comes_back_in_its_own_form_with_whole_numbers(person, table, expected):
+    program = "import sys\nfor line in sys.stdin: print(sum((int(x) - 40) ** 2 for x in line.split()[1:]), flush=True)"
+    anna = person("anna").write(**{"whole.py": program, "list.csv": table})
+    anna.run(f"local --no-page --minimize list.csv --evaluations 600 --workers 1 -- {sys.executable} -S whole.py")
+    assert anna.files("models/*/parameters.csv")[0].read_text() == expected
 
 
 def test_a_wrong_sigma_is_refused_although_no_row_needs_it(person):

@@ -1,19 +1,28 @@
 //! A user's function that gives only a number. `node/docs/reference/program-protocols.md` has the lines that it reads and prints.
 //!
 //! A `pool` of processes makes the calls, and a `tally` counts what comes of them. `objective` makes the function look like any
-//! other model. `start` has its first parameters, from a table or from Python.
+//! other model. `start` has its first parameters, from a table or from the `parent` in Python. The `trial` has the calls before
+//! the run, and looks for a `scratch` file. `result` judges the end, and writes it as a table.
 
 mod objective;
+mod parent;
 mod pool;
+mod result;
+mod scratch;
 mod start;
 mod tally;
+mod trial;
 
 use std::sync::{Arc, OnceLock};
 
 use anyhow::{Result, anyhow};
 
 pub use objective::{BlackBoxObjective, Function};
-pub use start::{PARAMETERS_NAME, Start, table};
+pub(crate) use parent::Parent;
+pub(crate) use pool::{Pool, Workers};
+pub use result::{PARAMETERS_NAME, table};
+pub use start::Start;
+pub(crate) use trial::{Findings, differ};
 
 use crate::script::Workplace;
 

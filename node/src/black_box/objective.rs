@@ -1,26 +1,20 @@
 //! A black box as an [`Objective`], so that protocol and daemon need not know it.
 
 use std::collections::BTreeMap;
-use std::io::Write;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
-use std::time::Duration;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
-use anyhow::{Result, bail};
 use parking_lot::Mutex;
 use rumormill::data::{listed, printable};
 use rumormill::model::objective::{Evaluation, Objective, Scratch, Split};
 use rumormill::model::params::{End, State, TensorSpec};
-use rumormill::subspace::black_box::point;
+use rumormill::subspace::black_box::Domain;
+use tracing::warn;
 
-use super::Start;
 use super::pool::{Dropped, Pool};
+use super::result::{self, Comparison, mean};
 use super::tally::Tally;
-use crate::script::Workplace;
-use crate::system::Stream;
-
-/// A function that gives no number for this many seeds at the start has a mistake.
-const TRIES: usize = 8;
+use super::{Parent, Start};
 
 /// The first round should begin soon, so the base model is measured with at most this number of seeds.
 const BASE_SEEDS_MAX: usize = 20;
@@ -30,29 +24,24 @@ type Answers = Vec<Result<f64, Dropped>>;
 
 /// The running program of a black box.
 pub struct Function {
-    pool: Pool,
+    pub(super) pool: Pool,
     /// The user's first parameters. A friend needs none.
     pub start: Option<Start>,
-    /// The way to the Python that has started this program.
-    parent: Option<Mutex<Stream>>,
+    /// The Python that has started this program.
+    pub(super) parent: Option<Mutex<Parent>>,
     tally: Mutex<Tally>,
     calls: AtomicU64,
     /// The values of the first and the last models, by their hashes and by seed.
-    values: Mutex<BTreeMap<[u8; 32], Answers>>,
+    pub(super) values: Mutex<BTreeMap<[u8; 32], Answers>>,
+    /// Whether its calls were compared alone and together.
+    pub(super) was_compared: AtomicBool,
 }
 
 impl Function {
-    /// The function of a command, which is not empty. No process starts yet.
-    pub(crate) fn new(
-        (words, place): (&[String], Option<Workplace>),
-        (start, parent): (Option<Start>, Option<Stream>),
-        workers: usize,
-        timeout: Duration,
-    ) -> Function {
-        let pool = Pool::new(words, place, workers, timeout);
+    pub(crate) fn new(pool: Pool, start: Option<Start>, parent: Option<Parent>) -> Function {
         pool.is_persistent.store(parent.is_some(), Ordering::Relaxed);
-        let (tally, calls, values) = Default::default();
-        Function { pool, start, parent: parent.map(Mutex::new), tally, calls, values }
+        let (tally, calls, values, was_compared) = Default::default();
+        Function { pool, start, parent: parent.map(Mutex::new), tally, calls, values, was_compared }
     }
 
     /// Number of calls that a node makes at once.
@@ -77,105 +66,125 @@ pub struct BlackBoxObjective {
     pub function: Option<Arc<Function>>,
     /// The base model.
     pub base: State,
-    /// The sigma of each parameter.
-    pub sigmas: Vec<f64>,
+    /// The sigmas and bounds of its parameters.
+    pub domain: Domain,
     /// Number of seeds with which the last model is measured.
     pub seeds: usize,
+    /// Whether all seeds have given the same values at the start.
+    pub is_exact: bool,
 }
 
 impl BlackBoxObjective {
-    fn line(&self, state: &State, end: Option<End<'_>>) -> String {
-        point(state, end, &self.sigmas).iter().map(|value| format!(" {value:?}")).collect()
+    pub(super) fn line(&self, point: &[f64]) -> String {
+        let numbers = self.domain.axes().iter().zip(point);
+        numbers.map(|(axis, value)| format!(" {}", result::text(axis, *value))).collect()
     }
 
-    fn call(&self, state: &State, ends: &[Option<End<'_>>], seeds: &[u32]) -> Answers {
+    /// Calls the function at these points, one for each seed or one for all. Unless another number `at_once` is given, all workers take part.
+    pub(super) fn call(
+        &self,
+        points: &[Vec<f64>],
+        seeds: &[u32],
+        at_once: Option<usize>,
+    ) -> Answers {
         let Some(function) = self.function.as_ref().filter(|_| self.failure().is_none()) else {
             return vec![Ok(f64::NAN); seeds.len()];
         };
-        function.pool.call_all(seeds, &|index| {
+        function.pool.call_all(seeds, at_once.unwrap_or(function.workers()), &|index| {
             function.calls.fetch_add(1, Ordering::Relaxed);
-            self.line(state, ends[index])
+            self.line(&points[index % points.len()])
         })
     }
 
     /// The values of a model for the first `count` seeds. No node of the process makes such a call twice.
-    fn answers(&self, state: &State, count: usize) -> Answers {
-        let Some(function) = &self.function else { return Vec::new() };
+    pub(super) fn answers(&self, state: &State, count: usize) -> Answers {
+        let Some(function) = &self.function else { return vec![Ok(f64::NAN); count] };
         let mut all = function.values.lock();
         let known = all.entry(state.hash()).or_default();
         let seeds = Vec::from_iter(known.len() as u32..count as u32);
-        known.extend(self.call(state, &vec![None; seeds.len()], &seeds));
+        known.extend(self.call(&[self.domain.point(state)], &seeds, None));
         known[..count].to_vec()
     }
 
     /// Those values, with NaN for the missing ones.
-    pub fn values(&self, state: &State, count: usize) -> Vec<f64> {
-        self.answers(state, count).into_iter().map(|own| own.unwrap_or(f64::NAN)).collect()
+    pub fn values_at(&self, state: &State, count: usize) -> Vec<f64> {
+        self.answers(state, count).into_iter().map(|answer| answer.unwrap_or(f64::NAN)).collect()
     }
 
     /// The values that say how good a model is.
     pub fn measure(&self, state: &State) -> Vec<f64> {
-        self.values(
+        self.values_at(
             state,
             if *state == self.base { self.seeds.min(BASE_SEEDS_MAX) } else { self.seeds },
         )
     }
 
-    /// Makes the first calls, and finds out how the program reads its input.
-    ///
-    /// # Errors
-    /// The function gives no number at the base model.
-    pub fn try_out(&self) -> Result<()> {
-        let Some(function) = &self.function else { return Ok(()) };
-        let is_first = function.values.lock().is_empty();
-        let mut answers = self.answers(&self.base, function.workers().min(2));
-        if answers.iter().all(|own| own.as_ref().is_err_and(|dropped| !dropped.is_stuck)) {
-            answers = self.answers(&self.base, TRIES);
-        }
-        match (answers.iter().position(Result::is_ok), answers.pop()) {
-            (None, Some(Err(Dropped { why, .. }))) => bail!(
-                "at the first parameters, your function {why}{}",
-                if function.parent.is_none() {
-                    "; it must read a line with a seed and the parameters, and print a number"
-                } else {
-                    ""
-                }
+    /// Whether the run's last model is clearly worse than its base model. The user is told, also if that is unclear.
+    fn is_worse_than_start(&self, state: &State) -> bool {
+        let (start, mut end) = (self.measure(&self.base), self.measure(state));
+        let is_lower = mean(&end) < mean(&start);
+        end.truncate(start.len());
+        let comparison = result::compare(&start, &end, self.is_exact);
+        let [before, after] = [&start, &end].map(|values| mean(values) as f32);
+        let remedy = "a smaller sigma or more evaluations may help";
+        match comparison {
+            Comparison::Worse => warn!(
+                "the run has ended at {after:?}, which is worse than the {before:?} of its start, so the result is the start; {remedy}"
             ),
-            (Some(seed), _) if is_first && function.parent.is_none() => {
-                function.pool.try_persistence(&format!("{seed}{}\n", self.line(&self.base, None)));
-            }
+            Comparison::Unclear if !is_lower => warn!(
+                "over {} seeds, the run has ended at {after:?}, and has started at {before:?}. Noise could explain that, so compare \
+                 both with more calls before you use the result",
+                start.len()
+            ),
             _ => {}
         }
-        Ok(())
+        comparison == Comparison::Worse
+    }
+
+    /// Gives the result to Python, or prints it.
+    fn tell(&self, function: &Function, state: &State) {
+        let (point, tensors) = (self.domain.point(state), state.layout().named_tensors());
+        if let Some(parent) = &function.parent {
+            let ([calls, dropped], value) = (function.counts(), mean(&self.measure(state)));
+            // JSON has no infinity.
+            let line = serde_json::json!({"x": point, "fun": value.to_string(), "calls": calls, "dropped": dropped});
+            parent.lock().send(&line);
+        } else if tensors.len() == point.len() {
+            let each = tensors.iter().zip(point);
+            let each = each
+                .map(|(tensor, value)| format!("{} = {}", printable(&tensor.name), value as f32));
+            say!("the agreed parameters: {}", listed(each));
+        }
     }
 }
 
 impl Objective for BlackBoxObjective {
     fn tensors(&self) -> Vec<TensorSpec> {
-        self.base
-            .layout()
-            .tensors()
-            .iter()
-            .map(|own| TensorSpec::new(&own.name, &own.shape))
-            .collect()
+        let tensors = self.base.layout().named_tensors().iter();
+        tensors.map(|tensor| TensorSpec::new(&tensor.name, &tensor.shape)).collect()
     }
 
     fn base(&self, _: u64) -> Vec<f32> {
-        self.base.to_vec()
+        self.domain.point(&self.base).into_iter().map(|value| value as f32).collect()
     }
 
-    fn losses(
-        &self,
-        state: &State,
-        ends: &[Option<End<'_>>],
-        seeds: &[u32],
-        _: &mut Scratch,
-    ) -> Vec<f64> {
-        let Some(function) = &self.function else { return vec![f64::NAN; ends.len()] };
-        if let [None] = ends {
-            return vec![function.tally.lock().recent()];
+    /// The mean of the last calls, whatever the state.
+    fn losses(&self, _: &State, ends: &[Option<End<'_>>], _: &[u32], _: &mut Scratch) -> Vec<f64> {
+        let recent = self.function.as_ref().map(|function| function.tally.lock().recent());
+        vec![recent.unwrap_or(f64::NAN); ends.len()]
+    }
+
+    fn note_round(&self, round: u64, point: &[f64]) {
+        let Some(function) = &self.function else { return };
+        let recent = function.tally.lock().recent();
+        if let Some(parent) = &function.parent {
+            parent.lock().call_back(round, point, recent);
         }
-        let answers = self.call(state, ends, seeds);
+    }
+
+    fn values(&self, points: &[Vec<f64>], seeds: &[u32]) -> Vec<f64> {
+        let Some(function) = &self.function else { return vec![f64::NAN; points.len()] };
+        let answers = self.call(points, seeds, None);
         let mut tally = function.tally.lock();
         if tally.failure.is_none() {
             answers.chunks(2).for_each(|pair| tally.note(pair));
@@ -193,8 +202,8 @@ impl Objective for BlackBoxObjective {
             Split::Sample => self.losses(state, &[None], &[], scratch),
             _ => self.measure(state),
         };
-        values.retain(|value| value.is_finite());
-        let loss = values.iter().sum::<f64>() / values.len() as f64;
+        values.retain(|value| !value.is_nan());
+        let loss = mean(&values);
         Evaluation { loss, accuracy: -loss, count: values.len(), ..Evaluation::default() }
     }
 
@@ -208,28 +217,11 @@ impl Objective for BlackBoxObjective {
         self.function.as_ref().map_or(Some(ABSENT.into()), |own| own.tally.lock().failure.clone())
     }
 
-    fn finish(&self, state: &State) {
-        let Some(function) = &self.function else { return };
+    fn finish(&self, state: &State) -> Option<State> {
+        let function = self.function.as_ref()?;
         function.tally.lock().conclude();
-        let known = function.values.lock().get(&self.base.hash()).map_or(0, Vec::len);
-        let (first, last) = (self.values(&self.base, known), self.measure(state));
-        if known >= TRIES && first.iter().zip(&last).all(|(first, last)| last > first) {
-            tracing::warn!(
-                "the run ends worse than it has begun, for each of {known} seeds; take a smaller sigma, or more evaluations"
-            );
-        }
-        let (x, [calls, dropped]) = (point(state, None, &self.sigmas), function.counts());
-        let tensors = state.layout().tensors();
-        if let Some(parent) = &function.parent {
-            let line = serde_json::json!({"x": x, "calls": calls, "dropped": dropped});
-            // If Python has ended, the model is still kept.
-            let _ = parent.lock().write_all(format!("{line}\n").as_bytes());
-        } else if tensors.len() == x.len() {
-            let each = tensors
-                .iter()
-                .zip(x)
-                .map(|(own, x)| format!("{} = {}", printable(&own.name), x as f32));
-            say!("the agreed parameters: {}", listed(each));
-        }
+        let start = self.is_worse_than_start(state).then(|| self.base.clone());
+        self.tell(function, start.as_ref().unwrap_or(state));
+        start
     }
 }

@@ -4,6 +4,7 @@
 //! calls become slower, as the episodes of a better policy do, the limit follows.
 
 use std::collections::{BTreeSet, VecDeque};
+use std::path::Path;
 use std::process::{Command, Stdio};
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
@@ -40,12 +41,30 @@ impl From<String> for Dropped {
     }
 }
 
+/// How many calls run at once.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Workers {
+    /// Their number in a node.
+    pub(crate) count: usize,
+    /// Whether the user has named it.
+    pub(crate) is_given: bool,
+    /// The number of nodes that share this machine.
+    pub(crate) nodes: usize,
+}
+
 /// The processes of a command. They start when they are needed.
-pub(super) struct Pool {
+pub(crate) struct Pool {
     words: Vec<String>,
     place: Option<Workplace>,
     /// Number of calls that a node makes at once.
     pub(super) workers: usize,
+    /// Whether the user has named that number.
+    pub(super) has_given_workers: bool,
+    /// Whether this machine makes several calls at once, in one node or in several.
+    pub(super) is_parallel: bool,
+    /// Whether calls would disturb each other. Each then holds the `turn`.
+    is_kept_apart: AtomicBool,
+    turn: Mutex<()>,
     /// The longest time of a call.
     pub(super) timeout: Duration,
     /// Whether a process answers many lines. Otherwise each gets one, and then the end of its input.
@@ -56,20 +75,43 @@ pub(super) struct Pool {
 }
 
 impl Pool {
-    pub(super) fn new(
+    /// The pool of a command, which is not empty. No process starts yet.
+    pub(crate) fn new(
         words: &[String],
         place: Option<Workplace>,
-        workers: usize,
+        Workers { count: workers, is_given, nodes }: Workers,
         timeout: Duration,
     ) -> Pool {
-        let (is_persistent, idle, times) = Default::default();
-        Pool { words: words.to_vec(), place, workers, timeout, is_persistent, idle, times }
+        Pool {
+            words: words.to_vec(),
+            place,
+            workers,
+            has_given_workers: is_given,
+            is_parallel: workers * nodes > 1,
+            is_kept_apart: AtomicBool::new(false),
+            turn: Mutex::default(),
+            timeout,
+            is_persistent: AtomicBool::new(false),
+            idle: Mutex::default(),
+            times: Mutex::default(),
+        }
     }
 
-    /// Makes a call for each seed. `line` has the parameters of the call with this index.
+    /// The folder in which the program runs.
+    pub(super) fn folder(&self) -> &Path {
+        self.place.as_ref().map_or(".".as_ref(), |place| place.folder.as_path())
+    }
+
+    /// Lets only one call run at a time from now on.
+    pub(super) fn keep_apart(&self) {
+        self.is_kept_apart.store(true, Ordering::Relaxed);
+    }
+
+    /// Makes a call for each seed, and so many `at_once`. `line` has the parameters of the call with this index.
     pub(super) fn call_all(
         &self,
         seeds: &[u32],
+        at_once: usize,
         line: &(dyn Fn(usize) -> String + Sync),
     ) -> Vec<Result<f64, Dropped>> {
         let (next, failed) = (AtomicUsize::new(0), Mutex::new(BTreeSet::new()));
@@ -86,13 +128,14 @@ impl Pool {
             }
         };
         std::thread::scope(|scope| {
-            (1..self.workers.min(seeds.len())).for_each(|_| drop(scope.spawn(work)));
+            (1..at_once.min(seeds.len())).for_each(|_| drop(scope.spawn(work)));
             work();
         });
         answers.into_inner()
     }
 
     fn call(&self, line: String) -> Result<f64, Dropped> {
+        let _turn = self.is_kept_apart.load(Ordering::Relaxed).then(|| self.turn.lock());
         let (began, running) = (Instant::now(), self.idle.lock().pop());
         let (is_new, is_persistent) =
             (running.is_none(), self.is_persistent.load(Ordering::Relaxed));
@@ -127,7 +170,7 @@ impl Pool {
             });
         };
         let number = match (answer.trim().parse::<f64>(), answer.strip_prefix("error: ")) {
-            (Ok(value), _) if value.is_finite() => Ok(value),
+            (Ok(value), _) if value > f64::NEG_INFINITY => Ok(value),
             (Ok(value), _) => Err(format!("returns {value}")),
             (_, Some(error)) => Err(format!("has failed: {:.300}", error.trim())),
             // Its further lines would pass for the answers of other calls.
@@ -169,7 +212,7 @@ impl Pool {
         let place = self.place.as_ref();
         let mut path = Vec::from_iter(place.and_then(|place| place.programs.clone()));
         path.extend(std::env::split_paths(&std::env::var_os("PATH").unwrap_or_default()));
-        let folder = place.map_or(".".as_ref(), |place| place.folder.as_path());
+        let folder = self.folder();
         let mut command = Command::new(system::find_program(&self.words[0], folder, &path));
         command.args(&self.words[1..]).env_remove("RUMORMILL_TICKET");
         if std::env::var_os("OMP_NUM_THREADS").is_none() {

@@ -34,7 +34,10 @@ impl Tally {
         match pair.iter().cloned().collect::<Result<Vec<f64>, Dropped>>() {
             Ok(values) => {
                 (self.streak, self.draws) = (0, self.draws + u64::from(values[0] == values[1]));
-                self.recent.push_front((values[0] + values[1]) / 2.0);
+                let mean = (values[0] + values[1]) / 2.0;
+                if mean.is_finite() {
+                    self.recent.push_front(mean);
+                }
                 self.recent.truncate(RECENT);
             }
             Err(dropped) => self.note_dropped(&dropped),
@@ -51,8 +54,8 @@ impl Tally {
         if self.streak >= STREAK_MAX || (pairs >= JUDGED_FROM && 2 * dropped > pairs) {
             let which = if 2 * dropped > pairs { "most" } else { "all of the last" };
             self.failure.get_or_insert(format!(
-                "your function {why}, and {which} pairs of calls were dropped ({dropped} of {pairs}); let it return a large number \
-                 for parameters that it cannot take"
+                "your function {why}, and {which} pairs of calls were dropped ({dropped} of {pairs}); let it return inf \
+                 for parameters that it cannot take, or give them bounds"
             ));
         } else if dropped == 10_u64.pow(dropped.ilog10()) {
             warn!(
@@ -81,7 +84,7 @@ impl Tally {
         }
     }
 
-    /// The mean value of the last pairs. It costs no calls, but these were a sigma away from the model.
+    /// The mean value of the last pairs. It costs no calls, but these were a probe's width away from the model.
     pub(super) fn recent(&self) -> f64 {
         self.recent.iter().sum::<f64>() / self.recent.len() as f64
     }

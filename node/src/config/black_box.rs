@@ -5,16 +5,16 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
 use rumormill::aggregation::Rule;
-use rumormill::base::id::{Round, Slot};
 use rumormill::data::shard::Shards;
-use rumormill::model::objective::{ModelSpec, Objective, Scratch};
+use rumormill::model::objective::{ModelSpec, Objective};
 use rumormill::run::continuation::Continuation;
-use rumormill::run::manifest::{BlackBox, Founders, Manifest, MethodKind};
-use rumormill::subspace::black_box::differences;
-use rumormill::subspace::lb8;
-use rumormill::subspace::projection::Directions;
+use rumormill::run::manifest::{ADAPTIVE_MAX, Adaptive, BlackBox, Founders, Manifest, MethodKind};
+use rumormill::subspace::black_box::Domain;
+use rumormill::subspace::black_box::noise::NOISE_MAX;
 
-use crate::black_box::{BlackBoxObjective, Function, Start};
+use crate::black_box::{
+    BlackBoxObjective, Findings, Function, Parent, Pool, Start, Workers, differ,
+};
 use crate::config::busy::busy;
 use crate::config::inputs::Inputs;
 use crate::config::prepared::{Loaded, Prepared, cores};
@@ -30,21 +30,28 @@ use crate::storage::weights;
 const EVALUATIONS: u64 = 10_000;
 const TIMEOUT_S: u32 = 300;
 
-/// The last model is measured with a hundredth of a member's calls, within these bounds.
+/// A member needs at least this number of calls.
+const CALLS_MIN: u64 = 10;
+
+/// The first two heights begin before the run knows how many calls they take. So a run with fewer calls than this, in all or for
+/// each member, has only one round in a height.
+const SHORT_RUN: u64 = 100;
+const SHORT_RUN_EACH: u64 = 32;
+
+/// The last model is measured with a hundredth of a member's calls, within these bounds. Without noise, the fewest are enough.
+/// With noise, it takes [`NOISY_SEEDS`] to tell whether the end is worse than the start.
 const SEEDS: [u64; 2] = [2, 1000];
+const NOISY_SEEDS: u64 = 8;
 
-/// At most this number of pairs is repeated, to see whether seeds repeat the function. Games that are won or lost need so many.
-const REPEATED_MAX: u32 = 10;
+/// The calls before the run may take about one in this number of all calls.
+const TRIAL_PART: u64 = 8;
 
-/// Two values for the same parameters and seed may differ by this part.
-const TOLERANCE: f64 = 1e-4;
+/// Each parameter is tried alone if there are at most so many, and the run has so many calls for each.
+const TRIED_MAX: usize = 64;
+const CALLS_PER_TRIED: u64 = 50;
 
 /// Seconds for starting the nodes, their last decision, and writing the model.
 const START_AND_END_S: f64 = 0.3;
-
-fn differ(a: f64, b: f64) -> bool {
-    (a - b).abs() > TOLERANCE * a.abs().max(b.abs())
-}
 
 impl Inputs {
     /// The number of calls that a node makes at once, if this many share the machine. Each has at least the two of a pair.
@@ -55,17 +62,17 @@ impl Inputs {
     /// The function after `--`, if there is one. No call may last longer than a run's `limit_s`.
     fn function(&self, nodes: usize, limit_s: Option<f64>) -> Result<Option<Arc<Function>>> {
         let make = || {
-            let start = match self.minimize.as_deref() {
+            let (start, parent) = match self.minimize.as_deref() {
                 None => (None, None),
-                Some("-") => Start::of_parent()
-                    .map(|(own, parent)| (Some(own), Some(parent)))
-                    .context("x0")?,
+                Some("-") => Parent::connect().map(Some).context("x0")?.unzip(),
                 Some(path) => (Some(Start::of_table(path).with_context(|| path.to_owned())?), None),
             };
             let timeout_s = f64::from(self.call_timeout.unwrap_or(TIMEOUT_S));
             let timeout = Duration::from_secs_f64(timeout_s.min(limit_s.unwrap_or(timeout_s)));
-            let command = (&self.script[..], self.function.place.clone());
-            Ok(Function::new(command, start, self.workers(nodes), timeout))
+            let workers =
+                Workers { count: self.workers(nodes), is_given: self.workers.is_some(), nodes };
+            let pool = Pool::new(&self.script, self.function.place.clone(), workers, timeout);
+            Ok(Function::new(pool, start, parent))
         };
         (!self.script.is_empty()).then(|| self.function.get(make)).transpose()
     }
@@ -90,43 +97,77 @@ impl RunArgs {
         })
     }
 
+    /// The first parameters: the function's own, or those of `--from`.
+    fn start(&self, function: &Function) -> Result<Start> {
+        let mut start = function.start.clone().context("name the parameters with --minimize")?;
+        if let Some(earlier) = &self.from {
+            let (tensors, values) = weights::read(earlier).context("--from")?;
+            check_tensors(&start.tensors(), &tensors, "function").context("--from")?;
+            start.take_values(values.into_iter().map(f64::from));
+        }
+        Ok(start)
+    }
+
+    /// The settings for this number of calls by these members. Probes adapt unless the user has fixed the rate.
+    fn settings(&self, start: &Start, noise: f64, calls: u64, members: usize) -> Result<BlackBox> {
+        let settings = start.settings(self.sigma, calls, members)?;
+        if self.step.size().is_some() || start.values.len() > ADAPTIVE_MAX {
+            return Ok(settings);
+        }
+        let start = Domain::new(&settings).coordinates_of(&start.values);
+        Ok(settings.adapting(Adaptive { start, noise }, calls, members))
+    }
+
     /// Makes a run that minimizes the function after `--`. `nodes` of its nodes share this machine.
     pub(super) fn prepare_black_box(&self, founders: Founders, nodes: usize) -> Result<Prepared> {
         let (began, members) = (Instant::now(), founders.count());
         let is_open = self.seconds.is_some() || self.rounds.is_some();
         let evaluations = self.evaluations.or((!is_open).then_some(EVALUATIONS));
-        let least = 100.max(32 * members as u64);
+        let least = CALLS_MIN * members as u64;
         refuse_if(
             evaluations.is_some_and(|calls| calls < least),
             format!("--evaluations must be at least {least} for a run of this size"),
         )?;
+        let is_short =
+            evaluations.is_some_and(|calls| calls < SHORT_RUN.max(SHORT_RUN_EACH * members as u64));
         let function =
             self.inputs.function(nodes, self.seconds)?.context("name a program after --")?;
-        let mut start = function.start.clone().context("name the parameters with --minimize")?;
-        if let Some(earlier) = &self.from {
-            let (tensors, values) = weights::read(earlier).context("--from")?;
-            check_tensors(&start.tensors(), &tensors, "function").context("--from")?;
-            start.values = values.into_iter().map(f64::from).collect();
-        }
-        let (base, sigmas) = start.base(self.sigma)?;
-        let mut objective =
-            BlackBoxObjective { function: Some(function.clone()), base, sigmas, seeds: 0 };
+        let start = self.start(&function)?;
+        let untried = self.settings(&start, NOISE_MAX, EVALUATIONS, members)?;
+        let domain = Domain::new(&untried);
+        let base = start.base(&domain)?;
+        let mut objective = BlackBoxObjective {
+            function: Some(function.clone()),
+            base,
+            domain,
+            seeds: 0,
+            is_exact: false,
+        };
         busy("calling your function", || objective.try_out())?;
-        let is_early =
-            || self.seconds.is_none_or(|limit_s| began.elapsed().as_secs_f64() < 0.15 * limit_s);
+        let may_go_on = || {
+            self.seconds.is_none_or(|limit_s| began.elapsed().as_secs_f64() < 0.15 * limit_s)
+                && evaluations.is_none_or(|calls| function.counts()[0] + 2 <= calls / TRIAL_PART)
+        };
         let manifest = Manifest { seed: self.seed(), ..Manifest::template() };
-        let wants_audits = self.audit_permille() > 0;
-        let most =
-            evaluations.map_or(REPEATED_MAX, |calls| (calls / 40).min(REPEATED_MAX.into()) as u32);
-        let (scale_exponent, repeats) = busy("calling your function", || {
-            first_pairs(&objective, &manifest, if wants_audits { most } else { 0 }, is_early)
+        let wants_audits = self.audit_permille() > 0 && !is_short;
+        let Findings { scale_exponent, repeats, noise } = busy("calling your function", || {
+            objective.first_pairs(
+                &manifest.clone().with_black_box(untried),
+                wants_audits,
+                may_go_on,
+            )
         });
         let call_s = function.call_s().max(1e-4) / function.workers() as f64;
         let by_time = self.seconds.map(|limit_s| (limit_s / call_s * members as f64) as u64);
         let calls = evaluations.into_iter().chain(by_time).min().unwrap_or(EVALUATIONS);
-        objective.seeds = (calls / members as u64 / 100).clamp(SEEDS[0], SEEDS[1]) as usize;
+        objective.is_exact = noise == 0.0;
+        objective.seeds = seeds(calls, members, objective.is_exact);
+        let tried = start.values.len();
+        if objective.is_exact && tried <= TRIED_MAX && CALLS_PER_TRIED * tried as u64 <= calls {
+            busy("calling your function", || objective.warn_of_idle_parameters());
+        }
         let first = busy("calling your function", || objective.measure(&objective.base))[0];
-        if wants_audits && repeats == Some(false) {
+        if repeats == Some(false) {
             say!(
                 "your function gives other values for the same parameters and seed, so members cannot audit each other. Each one's \
                  influence is bounded, but a liar can slow the run down or spoil its result, unnoticed"
@@ -135,7 +176,7 @@ impl RunArgs {
         let black_box = BlackBox {
             evaluations: evaluations.unwrap_or(0),
             reserved: function.counts()[0] + objective.seeds as u64,
-            ..BlackBox::new(&objective.sigmas, calls, members)
+            ..self.settings(&start, noise, calls, members)?
         };
         let (pairs, seeds) = (f64::from(black_box.pairs), objective.seeds as u32);
         let loaded = loaded(
@@ -154,6 +195,9 @@ impl RunArgs {
             method: self.method.unwrap_or_default(),
             ..manifest.with_black_box(black_box)
         };
+        if is_short {
+            manifest.rounds_per_height = 1;
+        }
         self.put_flags(&mut manifest, repeats == Some(true))?;
         manifest.subspace.scale_exponent = scale_exponent;
         let mut run = Prepared::new(manifest, loaded, Shards::Public);
@@ -187,56 +231,41 @@ impl RunArgs {
     }
 }
 
-/// Measures pairs at the base model while there `is_time`, and repeats up to `most` of them. Returns the scale of their
-/// differences, and whether these repeat, if that was found out.
-fn first_pairs(
-    objective: &BlackBoxObjective,
-    run: &Manifest,
-    most: u32,
-    is_time: impl Fn() -> bool,
-) -> (i32, Option<bool>) {
-    let (basis, mut sizes, mut repeats) = (run.basis(), Vec::new(), None);
-    for first in (0..most.max(1)).step_by(2).take_while(|_| is_time()) {
-        // No run has this round.
-        let along = Directions {
-            basis: &basis,
-            round: Round(u64::MAX),
-            slots: &[Slot(first), Slot(first + 1)],
-        };
-        let measure = || differences(objective, &objective.base, along, &mut Scratch::default());
-        let found = measure();
-        sizes.extend(found.iter().map(|own| own.abs()).filter(|size| *size > 0.0));
-        repeats = (most > 0).then(|| !found.iter().zip(measure()).any(|(a, b)| differ(*a, b)));
-        // Differences of several sizes do not repeat by chance.
-        if repeats != Some(true) || sizes.iter().any(|size| *size != sizes[0]) {
-            break;
-        }
-    }
-    (lb8::scale_exponent(&mut sizes).unwrap_or(0).clamp(-60, 60), repeats)
+/// The number of seeds with which the last model is measured.
+fn seeds(calls: u64, members: usize, is_exact: bool) -> usize {
+    let least = NOISY_SEEDS.min(calls / 25).max(SEEDS[0]);
+    let most = if is_exact { SEEDS[0] } else { SEEDS[1] };
+    (calls / members as u64 / 100).max(least).min(most) as usize
 }
 
 /// The model of an existing run. If this node has a function, that is tried, and compared with the creator's.
 pub(super) fn load(file: &RunFile) -> Result<Loaded> {
     let (run, base) = (&file.run, read_base(file)?);
-    let sigmas = run.black_box.as_ref().map(BlackBox::sigmas).unwrap_or_default();
+    let settings = run.black_box.as_ref().context("run.black_box is missing; make a new run")?;
+    let domain = Domain::new(settings);
+    let bits = |numbers: Vec<f64>| Vec::from_iter(numbers.into_iter().map(f64::to_bits));
+    let start = settings.adaptive.as_ref().map(|_| domain.at_offset(std::iter::repeat(0.0)));
     ensure!(
-        sigmas.len() == base.layout().dim(),
-        "run.black_box.sigma does not fit the base model; make a new run"
+        domain.axes().len() == base.layout().named_len()
+            && start.map(bits) == base.doubles().map(bits),
+        "run.black_box does not fit the base model; make a new run"
     );
     let function = file.node.inputs.function(1, None)?;
-    let objective = BlackBoxObjective { function, base, sigmas, seeds: run.batch as usize };
-    if let Some(start) = objective.function.as_ref().and_then(|own| own.start.as_ref()) {
+    let is_exact = settings.adaptive.as_ref().is_some_and(|adaptive| adaptive.noise == 0.0);
+    let objective =
+        BlackBoxObjective { function, base, domain, seeds: run.batch as usize, is_exact };
+    if let Some(start) = objective.function.as_ref().and_then(|function| function.start.as_ref()) {
         check_tensors(&start.tensors(), &objective.tensors(), "function")?;
-        for (index, (own, has)) in start.sigmas.iter().zip(&objective.sigmas).enumerate() {
-            ensure!(
-                own.is_none_or(|own| own == *has),
-                "the run has the sigma {has} for {}; take the same, or make a new run in another file than run.toml",
-                start.name_of(index)
-            );
-        }
+        start.check_against(settings)?;
     }
-    busy("calling your function", || objective.try_out())?;
-    let first = objective.values(&objective.base, 1).pop();
+    busy("calling your function", || {
+        objective.try_out()?;
+        if !(1..SHORT_RUN).contains(&settings.evaluations) {
+            objective.check_parallel_calls(run);
+        }
+        anyhow::Ok(())
+    })?;
+    let first = objective.values_at(&objective.base, 1).pop();
     if let Some((own, theirs)) =
         first.zip(run.data_hash.parse().ok()).filter(|(a, b)| differ(*a, *b))
     {

@@ -77,8 +77,10 @@ pub struct Inputs {
     #[arg(long, value_name = "SECONDS", requires = "program", value_parser = clap::value_parser!(u32).range(1..))]
     #[serde(skip)]
     pub program_timeout: Option<u32>,
-    /// Minimize the number that the program after -- prints for a line with a seed and the parameters. The table has a row for each
-    /// parameter: its name, its first value, and perhaps its sigma. `-` is the program that has started this one
+    /// Minimize the number that the program after -- prints for a line with a seed and the
+    /// parameters. The table has a row for each parameter, with the columns name and value, and
+    /// perhaps sigma, min, max and type. It can also be a list of Fishtest or OpenBench. `-` is the
+    /// program that has started this one
     #[arg(long, value_name = "TABLE", requires = "script")]
     #[serde(skip)]
     pub minimize: Option<String>,

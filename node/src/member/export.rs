@@ -37,15 +37,17 @@ pub(crate) fn export_folder(
     }
     let (run, model) = (file.run.run_id().to_string(), file.run.model.clone());
     let fixed = fixed_file(&file.node.inputs);
-    let origin = export::Provenance { run, round, model, fixed, members, sigmas: sigmas(file) };
+    let origin = export::Provenance {
+        run,
+        round,
+        model,
+        fixed,
+        members,
+        black_box: file.run.black_box.clone(),
+    };
     export::write_folder(folder, &origin, dataset, state)?;
-    let table = origin.sigmas.and_then(|sigmas| black_box::table(state, &sigmas));
+    let table = origin.black_box.and_then(|settings| black_box::table(state, &settings));
     table.map_or(Ok(()), |table| write_atomically(&folder.join(black_box::PARAMETERS_NAME), table))
-}
-
-/// The widths of a black box's probes.
-pub(crate) fn sigmas(file: &RunFile) -> Option<Vec<f64>> {
-    Some(file.run.black_box.as_ref()?.sigmas())
 }
 
 /// The quality of a model of this kind on some rows of a dataset, which have this name.

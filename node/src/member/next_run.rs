@@ -85,6 +85,7 @@ impl Sequel<'_> {
                 Admission::Closed => Admission::Invited,
                 admission => admission,
             },
+            black_box: run.black_box.clone().map(|settings| settings.continued_from(state)),
             step_24: step.min(u32::MAX.into()) as u32,
             ..run.clone()
         };

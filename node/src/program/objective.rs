@@ -169,7 +169,8 @@ impl Objective for ProgramObjective {
         self.session.as_ref().map_or(Some(ABSENT.into()), |session| session.failure())
     }
 
-    fn finish(&self, state: &State) {
+    fn finish(&self, state: &State) -> Option<State> {
         self.ask(Query::Finish, ModelPoint { state, end: None }, &mut []);
+        None
     }
 }

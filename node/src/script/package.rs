@@ -22,6 +22,7 @@ const FILES: &[(&str, &str)] = &files![
     "_device.py",
     "_discover.py",
     "_fixed.py",
+    "_form.py",
     "_fragments.py",
     "_generators.py",
     "_group.py",

@@ -15,6 +15,7 @@ use rumormill::data::{Dataset, Features};
 use rumormill::model::objective::ModelSpec;
 use rumormill::model::params::{State, Tensor};
 use rumormill::model::safetensors::{Announced, Dtype, header};
+use rumormill::run::manifest::BlackBox;
 use serde_json::{Value, json};
 
 use crate::storage::file::write_atomically;
@@ -33,8 +34,8 @@ pub struct Provenance {
     pub fixed: Option<PathBuf>,
     /// What each member has given, as JSON, if that is known.
     pub members: Option<String>,
-    /// For a black box: the sigma of each parameter, which is its unit in the model.
-    pub sigmas: Option<Vec<f64>>,
+    /// For a black box: the settings that say what its model means.
+    pub black_box: Option<BlackBox>,
 }
 
 impl Provenance {

@@ -10,7 +10,7 @@ use std::path::Path;
 use anyhow::{Context, Result, ensure};
 use rumormill::model::params::{State, TensorSpec};
 use rumormill::model::safetensors::{Announced, Dtype, Stored, TensorsFile, header};
-use rumormill::subspace::black_box;
+use rumormill::subspace::black_box::Domain;
 
 use crate::storage::checkpoint::announced;
 use crate::storage::export::Provenance;
@@ -32,7 +32,8 @@ enum Source {
 pub fn write(path: &Path, origin: &Provenance, state: &State) -> Result<()> {
     let mut metadata = origin.metadata(state);
     metadata.insert("format".into(), "pt".into());
-    let agreed = announced(state.layout(), Dtype::F32);
+    let mut agreed = announced(state.layout(), Dtype::F32);
+    agreed.truncate(state.layout().named_tensors().len());
     let mut tensors: BTreeMap<String, (Announced, Source)> = BTreeMap::new();
     let mut fixed = origin.fixed.as_deref().map(open).transpose()?;
     if let Some(fixed) = &fixed {
@@ -61,7 +62,7 @@ pub fn write(path: &Path, origin: &Provenance, state: &State) -> Result<()> {
     // Readers expect aligned numbers.
     tensors.sort_by_key(|(tensor, _)| Reverse(tensor.dtype.bitsize()));
     let (tensors, sources): (Vec<Announced>, Vec<Source>) = tensors.into_iter().unzip();
-    let point = origin.sigmas.as_ref().map(|sigmas| black_box::point(state, None, sigmas));
+    let point = origin.black_box.as_ref().map(|settings| Domain::new(settings).point(state));
     write_atomically_with(path, |file| {
         file.write_all(&header(&tensors, &metadata))?;
         if let Some(point) = &point {

@@ -42,8 +42,7 @@ pub trait Objective: Any + Send + Sync {
     /// The initial parameters: the same for the same seed on every platform.
     fn base(&self, seed: u64) -> Vec<f32>;
 
-    /// The mean losses over rows of the training table, at a state (`None`) and at ends of probes around it. For a black box,
-    /// `batch` has a seed for each end instead.
+    /// The mean losses over rows of the training table, at a state (`None`) and at ends of probes around it.
     ///
     /// # Panics
     /// If the state has other tensors, the batch is empty or a row too large.
@@ -154,9 +153,21 @@ pub trait Objective: Any + Send + Sync {
         None
     }
 
-    /// Tells the objective the model that counts at the end.
-    fn finish(&self, state: &State) {
+    /// The values of a black box at these points, each with its seed. Other objectives have none.
+    fn values(&self, points: &[Vec<f64>], seeds: &[u32]) -> Vec<f64> {
+        let _ = seeds;
+        vec![f64::NAN; points.len()]
+    }
+
+    /// Tells a black box the point around which this node measures in a round.
+    fn note_round(&self, round: u64, point: &[f64]) {
+        let _ = (round, point);
+    }
+
+    /// Tells the objective the model with which the run has ended. Returns a model that the user should get instead.
+    fn finish(&self, state: &State) -> Option<State> {
         let _ = state;
+        None
     }
 
     /// Notes for the user about the data as the model sees them, one per line.

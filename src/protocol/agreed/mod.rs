@@ -55,6 +55,11 @@ impl HeightSettings {
         own
     }
 
+    /// Whether a member's second pair in one of its rounds is the twin of its first.
+    pub(super) fn has_twin(&self, round: u64, member: Origin) -> bool {
+        self.subspace().twins.is_some_and(|twins| twins.is_due(Round(round), member, &self.active))
+    }
+
     /// The learning rate of one of its rounds, with the subspace method.
     pub(super) fn learning_rate_in(&self, round: u64) -> f64 {
         self.learning_rate * self.subspace().schedule.factor(Round(round))
@@ -133,7 +138,7 @@ impl HeightOutcome {
             && (0.0..=LEARNING_RATE_MAX).contains(&self.learning_rate_next)
             && self.present.len().max(self.credits.len()) <= roster_len
             && match (&self.method, &manifest.sparse) {
-                (MethodOutcome::Subspace(own), None) => own.is_plausible(roster_len),
+                (MethodOutcome::Subspace(own), None) => own.is_plausible(manifest, roster_len),
                 (MethodOutcome::Sparse(own), Some(sparse)) => own.is_plausible(sparse, roster_len),
                 _ => false,
             }

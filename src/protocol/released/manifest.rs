@@ -11,13 +11,20 @@ use bincode::{Decode, Encode, impl_borrow_decode};
 use crate::base::codec;
 use crate::run::manifest::{
     Admission, Founders, HARDENED_VERSION, JSON_LEN_MAX, LOCAL_STEPS_VERSION, Manifest,
-    ManifestError, OLDEST_VERSION, PROTOCOL_VERSION, REFERENCES_VERSION, is_default, require,
+    ManifestError, OLDEST_VERSION, PROTOCOL_VERSION, REFERENCES_VERSION, VERDICTS_VERSION,
+    is_default, require,
 };
 use crate::sparse::settings::Sparse;
 
 /// Runs of these versions go on. The others were never released.
-const VERSIONS: [u16; 5] =
-    [OLDEST_VERSION, LOCAL_STEPS_VERSION, HARDENED_VERSION, REFERENCES_VERSION, PROTOCOL_VERSION];
+const VERSIONS: [u16; 6] = [
+    OLDEST_VERSION,
+    LOCAL_STEPS_VERSION,
+    HARDENED_VERSION,
+    REFERENCES_VERSION,
+    VERDICTS_VERSION,
+    PROTOCOL_VERSION,
+];
 
 /// Encodes and decodes the released layout. Between the first lists is the staleness, or both numbers of local steps in one.
 /// Validation rows and time limit are text behind the scales, because protocol 15 has no place for them.
@@ -183,6 +190,12 @@ impl Manifest {
             version > REFERENCES_VERSION || !self.is_black_box(),
             "version",
             "must be above {REFERENCES_VERSION} for a black box"
+        );
+        require!(
+            version > VERDICTS_VERSION
+                || !self.black_box.as_ref().is_some_and(|settings| settings.needs_protocol_23()),
+            "version",
+            "must be above {VERDICTS_VERSION} for bounds and probes that adapt"
         );
         let has_guests = matches!(self.founders, Founders::Minimum(2..));
         require!(

@@ -43,6 +43,9 @@ const MEMBERS: f64 = -7.0;
 /// The section with the calls of a black box.
 const CALLS: f64 = -8.0;
 
+/// The section with the search of a black box whose probes adapt.
+const SEARCH: f64 = -9.0;
+
 /// The fields of the sparse method that protocol 20 has. All its records are references.
 struct Sparse20<T>(T);
 
@@ -189,6 +192,9 @@ impl Encode for HeightOutcome {
         if first.calls > 0 {
             (CALLS, first.calls).encode(encoder)?;
         }
+        if let Some(search) = &first.search {
+            (SEARCH, search).encode(encoder)?;
+        }
         (first.lengths.squares, &first.audits, &self.distrusted, &first.reputation).encode(encoder)
     }
 }
@@ -243,6 +249,9 @@ impl<Context> Decode<Context> for HeightOutcome {
         }
         if next == CALLS {
             (first.calls, next) = Decode::decode(decoder)?;
+        }
+        if next == SEARCH {
+            (first.search, next) = (Some(Decode::decode(decoder)?), Decode::decode(decoder)?);
         }
         first.lengths.squares = next;
         (first.audits, distrusted, first.reputation) = Decode::decode(decoder)?;

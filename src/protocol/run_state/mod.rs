@@ -151,7 +151,7 @@ impl RunState {
     }
 
     /// What a certified height means for later ones.
-    pub(super) fn outcome(&self, height: u64) -> Option<&HeightOutcome> {
+    pub(in crate::protocol) fn outcome(&self, height: u64) -> Option<&HeightOutcome> {
         let back = usize::try_from(self.certified.checked_sub(height)?).ok()?;
         self.outcomes.get(self.outcomes.len().checked_sub(back)?).map(Arc::as_ref)
     }

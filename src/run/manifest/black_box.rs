@@ -3,15 +3,24 @@
 use serde::{Deserialize, Serialize};
 
 use super::check::{check_ranges, require};
-use super::{Manifest, ManifestError, Subspace};
+use super::{Manifest, ManifestError, Subspace, is_default};
 use crate::model::direction::PAGE_SLOTS;
 use crate::model::objective::BLACK_BOX;
+use crate::model::params::State;
+use crate::subspace::black_box::noise;
 
 /// Maximum number of parameters. Each call gets all of them as text.
 pub const BLACK_BOX_PARAMETERS_MAX: usize = 1 << 20;
 
 /// Maximum number of entries in [`BlackBox::sigma`], so that a manifest fits its frame.
 const SIGMAS_MAX: usize = 10_000;
+
+/// The same for [`BlackBox::bounds`].
+const BOUNDS_MAX: usize = 2_000;
+
+/// Maximum number of parameters whose probes adapt. Each height's outcome has three numbers for each. A larger model needs millions
+/// of calls before narrower probes would help.
+pub const ADAPTIVE_MAX: usize = 1024;
 
 /// A run aims at this number of rounds. Few pairs per round learn most per call, and many keep long runs from waiting for links.
 const ROUNDS_AIM: u64 = 1500;
@@ -27,6 +36,49 @@ const ROUNDS_MIN: u64 = 25;
 /// The first learning rate, in units of sigma.
 pub const FIRST_RATE: f64 = 0.25;
 
+/// The values that a parameter may have.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default, deny_unknown_fields)]
+pub struct Bounds {
+    /// The lowest one.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub min: Option<f64>,
+    /// The highest one. A parameter is fixed if it equals the lowest.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub max: Option<f64>,
+    /// Whether they are whole numbers.
+    #[serde(skip_serializing_if = "is_default")]
+    pub whole: bool,
+}
+
+impl Bounds {
+    fn are_possible(&self) -> bool {
+        let is_possible = |bound: &f64| bound.is_finite() && (!self.whole || bound.fract() == 0.0);
+        self.min.iter().chain(&self.max).all(is_possible)
+            && self.min.zip(self.max).is_none_or(|(min, max)| min <= max)
+    }
+}
+
+/// How a run begins whose [probes adapt](crate::subspace::black_box::Search).
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct Adaptive {
+    /// The coordinates of the base model.
+    pub start: Vec<f64>,
+    /// The function's [noise] there, as the creator has measured it.
+    pub noise: f64,
+}
+
+/// The list of an engine tuner with which a run has begun. The result is written in the same form, with the same last column.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum EngineList {
+    /// Fishtest's list, and its learning rates.
+    Fishtest(Vec<f64>),
+    /// OpenBench's list, and its learning rates.
+    OpenBench(Vec<f64>),
+}
+
 /// The settings of a black box.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
@@ -41,26 +93,112 @@ pub struct BlackBox {
     pub pairs: u16,
     /// The number to which they grow if a member has many cores.
     pub pairs_max: u16,
+    /// Numbers of successive parameters, each with their bounds. Empty if no parameter has any.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub bounds: Vec<(u32, Bounds)>,
+    /// Absent if probes keep the width of sigma.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub adaptive: Option<Adaptive>,
+    /// Absent if the result is an ordinary table.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub list: Option<EngineList>,
+}
+
+fn run_lengths<T: Copy + PartialEq>(values: &[T]) -> Vec<(u32, T)> {
+    values.chunk_by(|a, b| a == b).map(|run| (run.len() as u32, run[0])).collect()
+}
+
+fn expanded<T: Copy>(runs: &[(u32, T)]) -> impl Iterator<Item = T> + '_ {
+    runs.iter().flat_map(|&(count, value)| std::iter::repeat_n(value, count as usize))
+}
+
+/// The usual and the most pairs of a member in a round, if members make `calls` calls together, and it should have `least`.
+fn pairs(calls: u64, members: usize, least: u64) -> (u16, u16) {
+    let within = |rounds: u64| calls / (2 * rounds * members.max(1) as u64);
+    let pairs = within(ROUNDS_AIM).clamp(least, PAIRS[1]).min(within(ROUNDS_MIN)).max(1);
+    (pairs as u16, within(ROUNDS_FEW).clamp(pairs, PAIRS_MAX) as u16)
 }
 
 impl BlackBox {
     /// The settings for this number of members, who will make about `calls` calls together.
     pub fn new(sigmas: &[f64], calls: u64, members: usize) -> BlackBox {
-        let within = |rounds: u64| calls / (2 * rounds * members.max(1) as u64);
-        let pairs = within(ROUNDS_AIM).clamp(PAIRS[0], PAIRS[1]).min(within(ROUNDS_MIN)).max(1);
+        let (pairs, pairs_max) = pairs(calls, members, PAIRS[0]);
         BlackBox {
-            sigma: sigmas.chunk_by(|a, b| a == b).map(|run| (run.len() as u32, run[0])).collect(),
+            sigma: run_lengths(sigmas),
             evaluations: calls,
             reserved: 0,
-            pairs: pairs as u16,
-            pairs_max: within(ROUNDS_FEW).clamp(pairs, PAIRS_MAX) as u16,
+            pairs,
+            pairs_max,
+            bounds: Vec::new(),
+            adaptive: None,
+            list: None,
         }
+    }
+
+    /// These settings with the bounds of each parameter.
+    pub fn with_bounds(self, bounds: &[Bounds]) -> BlackBox {
+        let has_any = !bounds.iter().all(is_default);
+        BlackBox { bounds: if has_any { run_lengths(bounds) } else { Vec::new() }, ..self }
+    }
+
+    /// These settings with probes that adapt. With little noise, each round teaches something, so members share the fewest pairs
+    /// of a round instead of each having them.
+    pub fn adapting(mut self, adaptive: Adaptive, calls: u64, members: usize) -> BlackBox {
+        if adaptive.noise < noise::LOW {
+            let least = PAIRS[0].div_ceil(members.max(1) as u64);
+            (self.pairs, self.pairs_max) = pairs(calls, members, least);
+        }
+        BlackBox { adaptive: Some(adaptive), ..self }
+    }
+
+    /// The settings of a run that goes on from this model.
+    pub fn continued_from(mut self, model: &State) -> BlackBox {
+        if let Some((adaptive, start)) = self.adaptive.as_mut().zip(model.doubles()) {
+            adaptive.start = start;
+        }
+        self
     }
 
     /// The sigma of each parameter.
     pub fn sigmas(&self) -> Vec<f64> {
-        let each = |&(count, sigma): &(u32, f64)| std::iter::repeat_n(sigma, count as usize);
-        self.sigma.iter().flat_map(each).collect()
+        expanded(&self.sigma).collect()
+    }
+
+    /// The bounds of each parameter. It never ends.
+    pub fn bounds_of_each(&self) -> impl Iterator<Item = Bounds> + '_ {
+        expanded(&self.bounds).chain(std::iter::repeat(Bounds::default()))
+    }
+
+    /// Whether it has settings that protocol 22 lacks.
+    pub(crate) fn needs_protocol_23(&self) -> bool {
+        !self.bounds.is_empty() || self.adaptive.is_some() || self.list.is_some()
+    }
+
+    fn check_additions(&self, parameters: u64) -> Result<(), ManifestError> {
+        let entries = self.bounds.len();
+        require!(
+            entries <= BOUNDS_MAX,
+            "black_box.bounds",
+            "change {entries} times from one parameter to the next, at most {BOUNDS_MAX}; give whole arrays the same bounds"
+        );
+        let bounded: u64 = self.bounds.iter().map(|(count, _)| u64::from(*count)).sum();
+        require!(
+            (entries == 0 || bounded == parameters)
+                && self.bounds.iter().all(|(_, bounds)| bounds.are_possible()),
+            "black_box.bounds",
+            "must cover {parameters} parameters, each with a min that is at most its max"
+        );
+        require!(
+            self.adaptive.as_ref().is_none_or(|Adaptive { start, noise }| {
+                start.len() as u64 == parameters
+                    && start.len() <= ADAPTIVE_MAX
+                    && start.iter().all(|coordinate| coordinate.is_finite())
+                    && (0.0..=noise::NOISE_MAX).contains(noise)
+            }),
+            "black_box.adaptive",
+            "does not fit the parameters: `rumormill init --minimize` writes it"
+        );
+        Ok(())
     }
 }
 
@@ -87,6 +225,11 @@ impl Manifest {
         self.black_box.is_some()
     }
 
+    /// Whether the run minimizes a black box with probes that adapt.
+    pub fn has_adaptive_probes(&self) -> bool {
+        self.black_box.as_ref().is_some_and(|settings| settings.adaptive.is_some())
+    }
+
     pub(super) fn check_black_box(&self) -> Result<(), ManifestError> {
         require!(
             self.is_black_box() == (self.model == BLACK_BOX),
@@ -111,6 +254,7 @@ impl Manifest {
             "must be above 0"
         );
         let parameters = own.sigma.iter().map(|(count, _)| u64::from(*count)).sum();
+        own.check_additions(parameters)?;
         check_ranges(&[
             ("black_box.sigma", parameters, 1, BLACK_BOX_PARAMETERS_MAX as u64),
             ("black_box.evaluations", own.evaluations, 0, 1 << 40),

@@ -8,7 +8,9 @@ mod check;
 mod sparse;
 mod subspace;
 
-pub use black_box::{BLACK_BOX_PARAMETERS_MAX, BlackBox, FIRST_RATE};
+pub use black_box::{
+    ADAPTIVE_MAX, Adaptive, BLACK_BOX_PARAMETERS_MAX, BlackBox, Bounds, EngineList, FIRST_RATE,
+};
 pub use check::ManifestError;
 pub(crate) use check::require;
 pub use subspace::{
@@ -30,7 +32,7 @@ use crate::run::{guard, stopping};
 use crate::sparse::settings::Sparse;
 
 /// The version of protocol and manifest. `ARCHITECTURE.md` has the rules that each version has brought.
-pub const PROTOCOL_VERSION: u16 = 22;
+pub const PROTOCOL_VERSION: u16 = 23;
 
 /// The version of release 0.1.0.
 pub const OLDEST_VERSION: u16 = 15;
@@ -43,6 +45,9 @@ pub const HARDENED_VERSION: u16 = 20;
 
 /// The version of release 0.4.0.
 pub const REFERENCES_VERSION: u16 = 21;
+
+/// The version of release 0.5.0.
+pub const VERDICTS_VERSION: u16 = 22;
 
 /// Maximum length of a manifest's JSON, in bytes. With the most founders, it has about 300 kB. Parsing allocates a multiple of it.
 pub(crate) const JSON_LEN_MAX: usize = 1 << 19;

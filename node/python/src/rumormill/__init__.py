@@ -24,7 +24,8 @@ from contextlib import AbstractContextManager
 from typing import TYPE_CHECKING, Any
 
 from ._command import Error, run
-from ._minimize import Result
+from ._form import Form
+from ._minimize import Call, Callback, Result
 from ._minimize import minimize as _minimize_function
 from ._model import Function
 from ._server import Server
@@ -62,27 +63,39 @@ def member() -> "Run | None":
 
 
 def minimize(
-    f: Callable[[Any, int], Any],
+    f: Callable[..., Any],
     x0: Any,
     *,
     sigma: Any = None,
+    args: Any = (),
+    bounds: Any = None,
+    integrality: Any = None,
+    callback: Callable[[Any], Any] | None = None,
     share: bool = False,
     ticket: str | None = None,
     on_ticket: Callable[[str], None] | None = None,
     stay: bool = False,
     **flags: Any,
 ) -> Result:
-    """Minimizes the mean of `f(x, seed)`. `x0` is an array, a dict of arrays or a `torch.nn.Module`. It is not changed.
+    """Minimizes `f(x, *args)`, or the mean of `f(x, seed, *args)`. `f` runs in a process per core.
 
-    `sigma` is the width of probes: a number, one per parameter, or a dict like `x0`. The run ends after `evaluations=`
-    calls, or after `seconds=`. `f` runs in a process per core, so what it changes does not come back.
+    `x0` is an array, a dict of arrays or numbers, or a `torch.nn.Module`. It is not changed. `sigma` is the first width
+    of probes: a number, one per parameter, or a dict like `x0`. A sigma of 0 fixes a parameter. `bounds`, `integrality`
+    and `callback` are as in scipy, and the first two can also be dicts. The run ends after `evaluations=` calls, or
+    after `seconds=`.
 
     With `share`, it prints a ticket for friends, or passes it to `on_ticket`. With `stay`, it serves late ones until it
     is interrupted. With a `ticket`, it joins that run. Otherwise it takes the keywords of `local`, such as `nodes`.
     """
     command = "join" if ticket is not None else "share" if share else "local"
     flags = {"no_stay": not stay, **flags} if command == "share" else flags
-    return _minimize_function(f, x0, sigma, command, ticket, on_ticket, flags)
+    if not callable(f):
+        raise TypeError(f"f is a {type(f).__name__}; pass a function of the parameters")
+    if sigma is None and bounds is None and ticket is None:
+        raise TypeError("give sigma=, a change of the parameters that makes a clear difference to f")
+    form = Form(x0, integrality)
+    start, watcher = form.start(sigma, bounds), Callback(callback, form) if callback else None
+    return _minimize_function(Call(f, args), form, start, watcher, command, ticket, on_ticket, flags)
 
 
 def local(

@@ -28,6 +28,9 @@ OF_LOOP = {"optimizer", "scheduler", "weight_decay", "momentum", "device"}
 class Error(RuntimeError):
     """The program `rumormill` has failed. The text is its message."""
 
+    x: Any = None
+    """After `minimize`: the point so far."""
+
 
 class Node:
     """A command of the program. It is connected to this process, and ends with its `with` block."""

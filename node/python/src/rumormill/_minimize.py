@@ -1,19 +1,21 @@
 """Minimizes a function that has no gradient. The node starts a `_worker.py` per core, which calls it."""
 
-import copy
+import inspect
 import json
+import math
 import os
 import pickle
 import sys
 import tempfile
-from collections.abc import Callable, Mapping
+from collections.abc import Callable
 from contextlib import suppress
 from dataclasses import dataclass, field
 from typing import Any
 
-import numpy as np
+from ._command import Error, Node, passing_interrupts
+from ._form import Form
 
-from ._command import Node, passing_interrupts
+POSITIONAL = inspect.Parameter.POSITIONAL_ONLY, inspect.Parameter.POSITIONAL_OR_KEYWORD
 
 
 @dataclass(frozen=True)
@@ -32,103 +34,136 @@ class Result:
     """What the command prints with `--json`."""
 
 
-class Form:
-    """The form of the user's parameters: an array, a dict of arrays, or a module."""
+@dataclass(frozen=True)
+class Progress:
+    """What a callback gets if its parameter is called `intermediate_result`."""
 
-    def __init__(self, x0: Any) -> None:
-        # A module can only exist if the user has imported PyTorch.
-        self.torch = "torch" in sys.modules and isinstance(x0, sys.modules["torch"].nn.Module)
-        self.x0 = copy.deepcopy(x0)
-        named = dict(x0.named_parameters()) if self.torch else x0 if isinstance(x0, Mapping) else {"x": x0}
-        self.arrays = {
-            name: numbers(values, f"x0[{name!r}]" if named is x0 else "x0") for name, values in named.items()
-        }
-
-    def flat(self, arrays: Mapping[Any, Any]) -> list[float]:
-        """A number for each parameter, from a number or an array for each name."""
-        each = (np.broadcast_to(arrays[name], own.shape) for name, own in self.arrays.items())
-        return [float(value) for values in each for value in values.flat]
-
-    def sigmas(self, sigma: Any) -> list[float] | list[None]:
-        count = sum(own.size for own in self.arrays.values())
-        if sigma is None:
-            return [None] * count
-        try:
-            if isinstance(sigma, Mapping):
-                return self.flat({name: numbers(own, "sigma") for name, own in sigma.items()})
-            if (values := numbers(sigma, "sigma")).size == count:
-                return [float(value) for value in values.flat]
-            return self.flat(dict.fromkeys(self.arrays, values))
-        except (KeyError, ValueError) as error:
-            raise ValueError(f"sigma must be a number, one per parameter, or a dict like x0: {error}") from None
-
-    def point(self, values: Any) -> Any:
-        """These numbers in the user's form. A module is always the same one."""
-        ends = np.cumsum([own.size for own in self.arrays.values()])
-        parts = zip(self.arrays.items(), np.split(np.asarray(values, float), ends[:-1]), strict=True)
-        arrays = {name: part.reshape(own.shape).astype(own.dtype) for (name, own), part in parts}
-        if not self.torch:
-            return arrays if isinstance(self.x0, Mapping) else arrays["x"]
-        for name, parameter in self.x0.named_parameters():
-            parameter.data.copy_(parameter.new_tensor(arrays[name]))
-        return self.x0
+    x: Any
+    """The present point, in the form of `x0`."""
+    fun: float
+    """The mean of this machine's last calls, which were near that point."""
+    nit: int
+    """The number of rounds so far."""
 
 
-def numbers(values: Any, name: str) -> Any:
-    """An array of floats. Whole numbers become floats, too."""
+def parameters_of(function: Callable[..., Any]) -> list[inspect.Parameter] | None:
     try:
-        array = np.asarray(values.detach().cpu().double() if hasattr(values, "detach") else values)
-        array = array if array.dtype == np.float32 else array.astype(float)
+        return list(inspect.signature(function).parameters.values())
     except (TypeError, ValueError):
-        raise TypeError(f"{name} is a {type(values).__name__}; pass numbers, a dict of arrays, or a module") from None
-    if not array.size or not np.isfinite(array).all():
-        raise ValueError(f"{name} must have numbers, and only finite ones")
-    return array
+        return None
+
+
+class Call:
+    """The user's function with its `args`. It gets the seed only if it asks for one."""
+
+    def __init__(self, f: Callable[..., Any], args: Any) -> None:
+        self.f, self.args = f, args if isinstance(args, tuple) else (args,)
+        # The seed follows the point, or has this keyword.
+        self.seed_follows, self.keyword = not self.args, None
+        if (parameters := parameters_of(f)) is None:
+            return
+        positional = [parameter for parameter in parameters if parameter.kind in POSITIONAL][1:]
+        is_open = any(parameter.kind == parameter.VAR_POSITIONAL for parameter in parameters)
+        required = sum(parameter.default is parameter.empty for parameter in positional)
+        named = next((parameter for parameter in parameters[1:] if self.is_seed(parameter)), None)
+        if named is None:
+            self.seed_follows = required > len(self.args) or (is_open and not positional and not self.args)
+        else:
+            self.seed_follows = named in positional[:1]
+            self.keyword = None if self.seed_follows else named.name
+
+    @staticmethod
+    def is_seed(parameter: inspect.Parameter) -> bool:
+        is_named = parameter.name.lower().split("_")[-1] == "seed" or parameter.name == "random_state"
+        return is_named and parameter.kind not in (parameter.VAR_POSITIONAL, parameter.VAR_KEYWORD)
+
+    def __call__(self, x: Any, seed: int) -> Any:
+        if self.seed_follows:
+            return self.f(x, seed, *self.args)
+        return self.f(x, *self.args, **{self.keyword: seed} if self.keyword else {})
+
+
+class Callback:
+    """Shows the user each round's point, until the callback asks for the end or fails."""
+
+    def __init__(self, function: Callable[[Any], Any], form: Form) -> None:
+        self.function, self.form = function, form
+        self.takes_result = [parameter.name for parameter in parameters_of(function) or ()] == ["intermediate_result"]
+        self.is_done = False
+        self.error: Exception | None = None
+
+    def show(self, line: dict[str, Any]) -> None:
+        if self.is_done:
+            return
+        x = self.form.point(line["x"])
+        progress = Progress(x, math.nan if line["fun"] is None else line["fun"], line["round"])
+        try:
+            self.is_done = self.function(progress if self.takes_result else x) is True
+        except StopIteration:
+            self.is_done = True
+        except Exception as error:
+            self.is_done, self.error = True, error
 
 
 def print_ticket(ticket: str) -> None:
     print(f'rumormill.minimize(f, x0, ticket="{ticket}")', flush=True)
 
 
+def write_function(path: str, call: Call, form: Form) -> None:
+    import cloudpickle
+
+    with open(path, "wb") as file:
+        pickle.dump(sys.path, file)
+        try:
+            cloudpickle.dump((call, form), file)
+        except Exception as error:
+            hint = "let f make such a thing itself, or put f into a module"
+            raise TypeError(f"f runs in other processes, but cannot be copied there ({error}); {hint}") from None
+
+
+def converse(node: Node, start: dict[str, Any], callback: Callback | None, answer: dict[str, Any]) -> None:
+    """Gives the node its start, and notes its result in `answer`. If the node ends sooner, it has said why."""
+    with suppress(ConnectionError), node.connection.makefile("rb") as lines:
+        node.connection.sendall(json.dumps(start | {"has_callback": callback is not None}).encode() + b"\n")
+        for line in map(json.loads, lines):
+            if callback is None or "round" not in line:
+                answer.update(line)
+                continue
+            callback.show(line)
+            if callback.is_done:
+                node.stop()
+            node.connection.sendall(b"\n")
+
+
 def minimize(
-    f: Callable[[Any, int], Any],
-    x0: Any,
-    sigma: Any,
+    call: Call,
+    form: Form,
+    start: dict[str, Any],
+    callback: Callback | None,
     command: str,
     ticket: str | None,
     on_ticket: Callable[[str], None] | None,
     flags: dict[str, Any],
 ) -> Result:
-    import cloudpickle
-
-    if not callable(f):
-        raise TypeError(f"f is a {type(f).__name__}; pass a function of the parameters and a seed")
-    if sigma is None and ticket is None:
-        raise TypeError("give sigma=, a change of the parameters that makes a clear difference to f")
-    form = Form(x0)
-    tensors = [[str(name), own.shape] for name, own in form.arrays.items()]
-    start = {"tensors": tensors, "values": form.flat(form.arrays), "sigmas": form.sigmas(sigma)}
+    if isinstance(flags.get("evaluations"), float) and flags["evaluations"].is_integer():
+        flags = flags | {"evaluations": int(flags["evaluations"])}
+    answer: dict[str, Any] = {"x": start["values"], "calls": 0, "dropped": 0}
     with tempfile.TemporaryDirectory(prefix="rumormill-") as folder:
-        with open(path := os.path.join(folder, "function"), "wb") as file:
-            pickle.dump(sys.path, file)
-            try:
-                cloudpickle.dump((f, form), file)
-            except Exception as error:
-                hint = "let f make such a thing itself, or put f into a module"
-                raise TypeError(f"f runs in other processes, but cannot be copied there ({error}); {hint}") from None
+        write_function(path := os.path.join(folder, "function"), call, form)
         worker = [sys.executable, os.path.join(os.path.dirname(__file__), "_worker.py"), path]
-        answer = {"x": start["values"], "calls": 0, "dropped": 0}
-        with (
-            Node(command, flags, ["--minimize=-", "--", *worker], ticket, on_ticket or print_ticket) as node,
-            passing_interrupts(node),
-        ):
-            # If the node has ended, it has said why.
-            with suppress(ConnectionError), node.connection.makefile("rb") as lines:
-                node.connection.sendall(json.dumps(start).encode() + b"\n")
-                for line in lines:
-                    answer = json.loads(line)
-            node.process.wait()
+        try:
+            with (
+                Node(command, flags, ["--minimize=-", "--", *worker], ticket, on_ticket or print_ticket) as node,
+                passing_interrupts(node),
+            ):
+                converse(node, start, callback, answer)
+                node.process.wait()
+        except Error as error:
+            error.x = form.point(answer["x"])
+            raise
+    if callback and callback.error:
+        raise callback.error
     report = node.output.result() or {}
-    value = report["loss"]["mean"] if command == "local" else report["loss"]
-    counts: Any = answer["calls"], answer["dropped"]
-    return Result(form.point(answer["x"]), np.nan if value is None else value, counts[0], counts[1], report)
+    value = answer.get("fun") or (report["loss"]["mean"] if command == "local" else report["loss"])
+    fun = math.nan if value is None else float(value)
+    return Result(form.point(answer["x"]), fun, answer["calls"], answer["dropped"], report)

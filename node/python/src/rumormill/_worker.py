@@ -31,9 +31,9 @@ def main() -> None:
                 raise TypeError(f"f must return one number, not {value!r:.60}")
             answer = repr(float(value.item() if hasattr(value, "item") else value))
         except Exception as error:
-            place = traceback.extract_tb(error.__traceback__)[1:][-1:]
+            place = traceback.extract_tb(error.__traceback__)[2:][-1:]
             where = "".join(f" (in {own.name}, line {own.lineno})" for own in place)
-            hint = "" if place or "positional" not in str(error) else "; write f(x, seed)"
+            hint = "" if place or "positional" not in str(error) else "; pass further arguments with args="
             answer = " ".join(f"error: {type(error).__name__}: {str(error):.200}{where}{hint}".split())
         print(answer, file=answers)
 

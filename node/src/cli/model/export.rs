@@ -10,7 +10,7 @@ use crate::cli::which_run::existing_directory;
 use crate::config::script::fixed_file;
 use crate::console::usage;
 use crate::daemon::report::members;
-use crate::member::export::{export_folder, sigmas};
+use crate::member::export::export_folder;
 use crate::storage::export;
 use crate::storage::file::newest;
 
@@ -66,7 +66,7 @@ pub(crate) fn run(args: &ExportArgs) -> Result<u8> {
                 model,
                 fixed: fixed_file(&file.node.inputs),
                 members,
-                sigmas: sigmas(&file),
+                black_box: file.run.black_box.clone(),
             };
             let write = match format {
                 ExportFormat::Safetensors => export::write,
@@ -78,8 +78,8 @@ pub(crate) fn run(args: &ExportArgs) -> Result<u8> {
     say!(
         "wrote {}: {} parameters in {} tensors after {} rounds",
         out.display(),
-        state.layout().dim(),
-        state.layout().tensors().len(),
+        state.layout().named_len(),
+        state.layout().named_tensors().len(),
         id.round
     );
     Ok(0)

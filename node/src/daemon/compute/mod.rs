@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use rumormill::base::id::Round;
 use rumormill::data::shard::Shards;
-use rumormill::model::objective::Evaluation;
+use rumormill::model::objective::{Evaluation, Scratch, Split};
 use rumormill::model::params::State;
 use rumormill::protocol::Protocol;
 use rumormill::run::failure::{Baseline, Failure};
@@ -116,14 +116,18 @@ impl Compute {
         }
         let keep = self.on_model.take().map(|on_model| -> Keep {
             let baseline = self.baseline.filter(|_| is_finished);
+            let objective = self.trainer.objective().filter(|_| round > 0);
             Box::new(move |state, test| {
+                let better = objective.and_then(|objective| {
+                    let better = objective.finish(state)?;
+                    Some((objective.quality(&better, Split::Test, &mut Scratch::default()), better))
+                });
+                let (test, state) =
+                    better.as_ref().map_or((test, state), |(test, state)| (test, state));
                 let failure = baseline.and_then(|baseline| baseline.failure(test));
                 on_model(FinalModel { state, test, round, is_finished, failure, members });
             })
         });
-        if keep.is_some() && round > 0 {
-            self.trainer.finish();
-        }
         self.trainer.report(keep)
     }
 }

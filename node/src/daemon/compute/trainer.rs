@@ -10,7 +10,7 @@ use std::time::{Duration, Instant};
 
 use rumormill::learner::script::{ScriptEvent, ScriptLearner};
 use rumormill::learner::{Change, Learner, Replica, Task};
-use rumormill::model::objective::{Evaluation, Split};
+use rumormill::model::objective::{Evaluation, Objective, Split};
 use rumormill::model::params::State;
 use rumormill::run::manifest::Manifest;
 use rumormill::sparse::job::{Job, LoopReport, Trained};
@@ -178,10 +178,11 @@ impl Trainer {
         self.send(TrainerJob::MeasureWith(measurement));
     }
 
-    /// Tells the objective that the present model is the one that counts.
-    pub fn finish(&self) {
-        if let LearnerKind::Objective(objective) = self.kind.clone() {
-            self.show(Vec::new(), move |state| objective.finish(state));
+    /// The model on its data, unless a script trains it.
+    pub fn objective(&self) -> Option<Arc<dyn Objective>> {
+        match &self.kind {
+            LearnerKind::Objective(objective) => Some(Arc::clone(objective)),
+            _ => None,
         }
     }
 
@@ -490,7 +491,7 @@ impl TrainerThread {
 #[cfg(test)]
 mod tests {
     use rumormill::base::id::{NodeId, Round, Slot};
-    use rumormill::model::objective::{Objective, TableModel};
+    use rumormill::model::objective::TableModel;
     use rumormill::subspace::projected_gradient::Gradient;
 
     use super::*;
@@ -511,8 +512,15 @@ mod tests {
         let (mut trainer, mut results) = Trainer::start(task, &Manifest::template());
         let (gradient, slots) = (Gradient::Backprop, [Slot(3)].into());
         let owner = NodeId([2; 32]);
-        let assignment =
-            Assignment { round: Round(9), slots, owner, rows: gradient, gradient, path: None };
+        let assignment = Assignment {
+            round: Round(9),
+            slots,
+            owner,
+            rows: gradient,
+            gradient,
+            path: None,
+            probes: None,
+        };
         trainer.measure(assignment.clone());
         assert!(results.blocking_recv().is_none());
         // The thread has ended; nothing takes this.

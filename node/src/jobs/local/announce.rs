@@ -52,7 +52,7 @@ pub(super) fn announce(plan: &LocalPlan) {
     let only_probes = gradients.iter().all(|gradient| *gradient == Gradient::Probe);
     let manifest = &prepared.manifest;
     if manifest.is_black_box() {
-        let (nodes, parameters) = (topology.node_count(), prepared.task.base.layout().dim());
+        let (nodes, parameters) = (topology.node_count(), prepared.task.base.layout().named_len());
         let workers = args.run.inputs.workers(nodes);
         say!("{parameters} parameters; nodes: {nodes}, each with {workers} calls at a time");
         say!("{}", crate::config::method::statement(manifest));

@@ -19,6 +19,7 @@ use crate::run::guard;
 use crate::run::manifest::Manifest;
 use crate::run::stopping::{Report, Stopping};
 use crate::subspace::audit::{self, Sample, Watch};
+use crate::subspace::black_box::Search;
 use crate::subspace::lb8;
 use crate::subspace::learning_rate::{self, Lengths};
 use crate::subspace::outcome::{SubspaceOutcome, SubspaceSettings};
@@ -36,6 +37,10 @@ const FREE_BYTES: usize = 2048;
 
 /// Seconds that a replay takes per round and parameter, with one thread (`cargo bench --bench kernels`).
 const REPLAY_S: f64 = 5.5e-10;
+
+/// The most octaves by which the scale changes in a height. The slopes of a search can fall by an octave in each round.
+const OCTAVES: i32 = 2;
+const SEARCH_OCTAVES: i32 = 8;
 
 const _: () = assert!(audit::WINDOW <= REMEMBERED_MIN, "verdicts follow from remembered audits");
 
@@ -137,6 +142,10 @@ impl MethodRules for SubspaceRules {
             assignment_len,
             duty,
             suspected,
+            twins: match before {
+                Some(before) => before.search.as_deref().map(Search::twins),
+                None => Search::first(manifest).as_ref().map(Search::twins),
+            },
             watch: before.map(|own| own.watch.clone()).unwrap_or_default(),
             reputation: before.map(|own| own.reputation.values()).unwrap_or_default(),
         })
@@ -156,13 +165,14 @@ impl MethodRules for SubspaceRules {
     }
 }
 
-/// What follows from the records of a decided height, whose rounds add `updates` to the model. The scale follows the median rule, and
-/// changes by at most two octaves.
+/// What follows from the records of a decided height, whose rounds add `updates` to the model. The scale follows the median rule.
+/// `search` is that of a black box after the height.
 pub(super) fn conclude(
     rules: &Rules,
     records: Records<'_>,
     updates: &[(u64, Arc<RoundUpdate>)],
     audited: Option<Audited<'_>>,
+    search: Option<Arc<Search>>,
 ) -> Conclusion {
     let (manifest, state, settings) = (&rules.manifest, records.state, records.settings);
     let SubspaceSettings { exponent, ref pace, .. } = *settings.subspace();
@@ -217,9 +227,10 @@ pub(super) fn conclude(
             stopping = stopping.postponed(settings.height);
         }
     }
+    let octaves = if search.is_some() { SEARCH_OCTAVES } else { OCTAVES };
     let mut own = SubspaceOutcome {
         quotas: counts.into_iter().map(quota).collect(),
-        exponent_next: scale.clamp(exponent - 2, exponent + 2).clamp(-60, 60),
+        exponent_next: scale.clamp(exponent - octaves, exponent + octaves).clamp(-60, 60),
         lengths: match rollback {
             Some(rollback) => lengths_after(state, rollback.to.heights),
             None => updates.iter().fold(lengths_after(state, state.certified()), add),
@@ -227,19 +238,24 @@ pub(super) fn conclude(
         pace: pace_next,
         audits,
         calls,
+        search: search.clone(),
         watch: Watch::default(),
         reputation: reputation(records, updates),
     };
     let (exclusions, distrusted) = verdicts::judge(manifest, state, &mut own, rollback);
     let mut update = Vec::new();
     updates.iter().for_each(|(_, round)| round.write_digest_bytes(&mut update));
+    if let Some(search) = &search {
+        update.extend(search.offset().flat_map(f64::to_le_bytes));
+    }
     let outcome = HeightOutcome {
         habits: Vec::new(),
         height: settings.height,
         present: own.quotas.iter().map(|quota| *quota > 0).collect(),
-        learning_rate_next: match rollback {
-            Some(_) => learning_rate_max,
-            None => next_learning_rate(state, manifest, settings, &reports).min(learning_rate_max),
+        learning_rate_next: match (rollback, search) {
+            (Some(_), _) => learning_rate_max,
+            (_, Some(search)) => search.rate().clamp(LEARNING_RATE_MIN, LEARNING_RATE_MAX),
+            _ => next_learning_rate(state, manifest, settings, &reports).min(learning_rate_max),
         },
         stopping: (manifest.may_stop_early() || attendance.is_some()).then_some(stopping),
         guard,

@@ -141,11 +141,24 @@ impl SubspaceTraining {
             if !records.is_repeatable(origin, gradient) {
                 continue;
             }
-            let assignment = Assignment { round: Round(round), slots, owner, rows, gradient, path };
+            let assignment = Assignment {
+                round: Round(round),
+                slots,
+                owner,
+                rows,
+                gradient,
+                path,
+                probes: None,
+            };
             // The member had closed all earlier rounds, or all but the last one. Nobody knows which, so both models are
             // tried.
             for to in round.saturating_sub(open.into())..=round {
-                let (assignment, records) = (assignment.clone(), audited.clone());
+                let probes = self.probes((run, deciding), settings, (round, origin), to);
+                if probes.is_none() && rules.manifest.has_adaptive_probes() {
+                    continue;
+                }
+                let assignment = Assignment { probes, ..assignment.clone() };
+                let records = audited.clone();
                 repetitions.push(Repetition { start, assignment, to, records });
             }
         }

@@ -3,7 +3,7 @@
 //! `worker` chooses the next assignment, and `own` signs its records. `closing` says when a round ends, and `rounds` turns its
 //! records into coefficients. `completing` says when this node is done with a height. `audits` repeats the assignments of others.
 //! `ending` has this node's part in an early end. `agreed` and `verdicts` have what all nodes conclude from the `records` of a height.
-//! `references` says which records count while members are away.
+//! `references` says which records count while members are away. `searching` adapts the probes of a black box.
 
 mod agreed;
 mod audits;
@@ -14,6 +14,7 @@ mod own;
 mod records;
 mod references;
 mod rounds;
+mod searching;
 mod verdicts;
 mod worker;
 
@@ -55,7 +56,7 @@ pub(super) struct SubspaceTraining {
 impl SubspaceTraining {
     pub(in crate::protocol) fn new(run: &Run) -> SubspaceTraining {
         SubspaceTraining {
-            rounds: Rounds::default(),
+            rounds: Rounds::new(&run.rules.manifest),
             closing: Closing::default(),
             worker: Worker::new(PoissonClock::new(&run.config.clock_seed, 0)),
             stopwatch: Stopwatch::default(),
@@ -217,7 +218,11 @@ impl Method for SubspaceTraining {
             Some((deciding.certified_digest(audited)?, Records::of(deciding, audited, None)?))
         });
         let records = Records::of(deciding, height, None).expect("it is decided");
-        agreed::conclude(rules, records, &self.updates_of(rules, height), audited)
+        let search = self.rounds.searches.as_ref().map(|searches| {
+            let after = searches.after(run, deciding, rules.first_round(height + 1));
+            after.expect("its rounds are closed")
+        });
+        agreed::conclude(rules, records, &self.updates_of(rules, height), audited, search)
     }
 
     fn deadline(&self, node: Context<'_>, is_started: bool, is_recovering: bool) -> Option<Time> {

@@ -58,7 +58,28 @@ impl<'a> Records<'a> {
         let held = || self.ledger.segment(origin).map(|held| (&held.counts[..], &held.bytes[..]));
         let part =
             own.or_else(held).map_or(&[][..], |(counts, bytes)| round_part(counts, bytes, within));
-        &part[..part.len().min(self.settings.subspace().assignment_len)]
+        let mut most = self.settings.subspace().assignment_len;
+        if self.has_twin(within, origin) {
+            most = most.max(2);
+        }
+        &part[..part.len().min(most)]
+    }
+
+    fn has_twin(&self, within: usize, origin: Origin) -> bool {
+        let first = self.settings.height * self.settings.limits.rounds as u64;
+        self.settings.has_twin(first + within as u64, origin)
+    }
+
+    /// The slopes of a round's twins, from the members that have weight and that `counts` accepts.
+    pub(super) fn twins(&self, within: usize, counts: impl Fn(Origin) -> bool) -> Vec<[f64; 2]> {
+        let settings = self.settings.subspace();
+        let slope = |byte: &u8| lb8::decode(*byte, settings.exponent).map(f64::from);
+        let counted = self.parts(within).filter(|(origin, _)| {
+            self.has_twin(within, *origin) && counts(*origin) && !settings.is_suspected(*origin)
+        });
+        counted
+            .filter_map(|(_, part)| Some([slope(part.first()?)?, slope(part.get(1)?)?]))
+            .collect()
     }
 
     /// Whether a member has measured anything in a round of the height, and not only abstained.
@@ -101,7 +122,7 @@ impl<'a> Records<'a> {
         )
     }
 
-    /// The decoded records of a round, without those that have no weight.
+    /// The decoded records of a round, without twins and those that have no weight.
     pub(super) fn assignments(&self, within: usize) -> MemberUpdates {
         let exponent = self.settings.subspace().exponent;
         let decoded: Vec<Option<f64>> =
@@ -115,7 +136,13 @@ impl<'a> Records<'a> {
             self.settings.subspace().assignment_len,
         );
         for (origin, part) in counted {
-            assignments.push(origin, part.iter().map(|&byte| decoded[usize::from(byte)]));
+            let values = part.iter().map(|&byte| decoded[usize::from(byte)]);
+            if self.has_twin(within, origin) {
+                assignments
+                    .push(origin, values.enumerate().map(|(at, value)| value.filter(|_| at != 1)));
+            } else {
+                assignments.push(origin, values);
+            }
         }
         assignments
     }

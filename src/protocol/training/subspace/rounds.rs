@@ -10,6 +10,7 @@ use std::sync::Arc;
 use super::SubspaceTraining;
 use super::records::{Records, weightless};
 use super::references::{self, Heard};
+use super::searching::Searches;
 use crate::aggregation::{RoundRecords, Rule};
 use crate::base::digest::ChainDigest;
 use crate::base::id::{Height, Origin, Round};
@@ -60,12 +61,18 @@ pub(super) struct Rounds {
     best: Option<u64>,
     /// The rollbacks that are in the caller's model, from the oldest on.
     rollbacks: Vec<Rollback>,
+    /// What the rounds mean for a black box whose probes adapt.
+    pub(super) searches: Option<Searches>,
 }
 
 /// The coefficients of a round, by page.
 type Coefficients = Vec<Arc<[i64]>>;
 
 impl Rounds {
+    pub(super) fn new(manifest: &Manifest) -> Rounds {
+        Rounds { searches: Searches::new(manifest), ..Rounds::default() }
+    }
+
     pub(super) fn slot_order(
         &mut self,
         run: &Run,
@@ -91,6 +98,9 @@ impl Rounds {
         self.applied =
             self.applied.split_off(&rules.first_round(height.saturating_sub(rules.revocable())));
         self.in_model = self.in_model.split_off(&round);
+        if let Some(searches) = &mut self.searches {
+            searches.forget_before(round);
+        }
         self.late = self.late.split_off(&round);
         self.values = self.values.split_off(&round.saturating_sub(window));
     }
@@ -104,6 +114,9 @@ impl Rounds {
             if is_undone { rules.first_round(rollback.to.heights) } else { closed }
         });
         let Some(age) = closed.checked_sub(round + 1) else { return Some(Vec::new()) };
+        if let Some(searches) = &self.searches {
+            return Some(vec![searches.change(round)?]);
+        }
         if !rules.manifest.has_local_steps() {
             return Some(update.pages.clone());
         }
@@ -171,7 +184,8 @@ fn outer_step(rules: &Rules, round: u64, records: &Records<'_>, within: usize) -
     let (manifest, settings) = (&rules.manifest, records.settings);
     let step = settings.learning_rate_in(round);
     if manifest.is_black_box() {
-        return OuterStep::Unit(step);
+        // A search has a rate of its own.
+        return OuterStep::Unit(if manifest.has_adaptive_probes() { 1.0 } else { step });
     }
     if !manifest.has_local_steps() {
         return OuterStep::Length(step);
@@ -279,6 +293,12 @@ impl SubspaceTraining {
         for &round in &affected {
             let Some(update) = self.update(run, deciding, round) else { continue };
             self.rounds.applied.insert(round, update);
+        }
+        if let Some(&first) = affected.first().filter(|_| self.rounds.searches.is_some()) {
+            for round in first..end {
+                self.search(run, deciding, round);
+                affected.insert(round);
+            }
         }
         if rules.manifest.has_local_steps() {
             // Several rounds may have closed since the last time.

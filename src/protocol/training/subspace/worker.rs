@@ -278,6 +278,9 @@ impl SubspaceTraining {
             }
             let waits = self.worker.round >= self.rounds.closed + staleness;
             if has_time && let Some(audit) = self.next_audit(run, deciding, height, waits) {
+                if audit.probes.is_some() {
+                    return Ok(Job::Repeat(audit));
+                }
                 // Without a model there is nothing to measure, and the bytes stay abstentions.
                 let Ok(trail) = self.trail(run, &audit) else { continue };
                 out.extend(trail.map(Output::Trail));
@@ -295,6 +298,9 @@ impl SubspaceTraining {
                 Gradient::Probe if self.others_take_steps(run, now) => {
                     settings.subspace().assignment_len
                 }
+                Gradient::Probe if settings.has_twin(self.worker.round, origin) => {
+                    usual_probes(run, settings).max(2)
+                }
                 Gradient::Probe => usual_probes(run, settings),
             };
             // A closed round has changed the model. Auditors could not repeat what was measured after that.
@@ -311,6 +317,12 @@ impl SubspaceTraining {
             let slot_order = self.rounds.slot_order(run, round, settings);
             let slots = slot_order.assignment(origin).skip(from).take(piece).collect();
             self.worker.position += piece;
+            if self.rounds.searches.is_some() {
+                // Narrow probes must be where the auditors will look for them, so late records count at once.
+                self.settle(run, deciding, out);
+            }
+            let probes =
+                self.probes((run, deciding), settings, (round, origin), self.rounds.closed);
             let (round, owner) = (Round(round), run.me);
             return Ok(Job::Measure(Assignment {
                 round,
@@ -319,6 +331,7 @@ impl SubspaceTraining {
                 rows: gradient,
                 gradient,
                 path,
+                probes,
             }));
         }
     }
@@ -335,7 +348,8 @@ impl SubspaceTraining {
     /// Whether the distance that sets the learning rate is still to be measured in a height. Then it counts as measured.
     fn claim_distance(&mut self, run: &Run, deciding: &Deciding, height: u64) -> bool {
         let manifest = &run.rules.manifest;
-        let changes = manifest.subspace.step_auto || manifest.has_local_steps();
+        let changes = (manifest.subspace.step_auto && !manifest.has_adaptive_probes())
+            || manifest.has_local_steps();
         let Some(last) = self.rounds.closed.checked_sub(1).filter(|_| changes) else {
             return false;
         };

@@ -68,7 +68,7 @@ pub(crate) fn run(args: &LocalArgs, topology: &Topology, remote: &Remote) -> Res
         let origin = export::Provenance {
             fixed: None,
             members: None,
-            sigmas: None,
+            black_box: None,
             run: args.algorithm.name().into(),
             round: plan.duration as u64,
             model,

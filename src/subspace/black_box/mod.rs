@@ -1,28 +1,33 @@
 //! The subspace method for a black box, as in Evolution Strategies (Salimans et al. 2017) and ARS (Mania et al. 2018).
 //!
-//! The model holds each parameter in units of its sigma. A slot is a mirrored pair of calls with a common seed, one sigma to either
-//! side. Records, gossip, consensus and audits are those of any other run.
+//! A slot is a mirrored pair of calls with a common seed. Records, gossip, consensus and audits are those of any other run.
 //!
 //! ```text
-//! v_k = (f(x + σ·d_k, seed_k) − f(x − σ·d_k, seed_k)) / 2
-//! x  ← x − η · σ · Σ_k u_k · d_k          u = v, clipped, and scaled to length 1
+//! v_k = (f(x + w·d_k, seed_k) − f(x − w·d_k, seed_k)) / 2w
+//! x  ← x − η · Σ_k u_k · d_k          u = v, clipped, and scaled to length 1
 //! ```
 //!
-//! So a round moves a parameter by about `η · σ`, whatever the scale of `f`.
+//! Lengths are in units of each parameter's sigma. So a round moves a parameter by about `η · σ`, whatever the scale of `f`.
+//!
+//! In most runs, the rate `η`, the width `w` and the shape of the directions adapt: that is the [`Search`], with its `shape`, the
+//! `noise` that stops it, and the `leanings` that guard it. In the others, `w` is 1, and the model is a vector of integers like any
+//! other. These are runs with very many parameters or a fixed rate, and those of protocol 22. The [`Domain`] knows both kinds of
+//! model, and keeps each call within the `bounds`.
+
+mod bounds;
+mod domain;
+mod leanings;
+pub mod noise;
+mod search;
+mod shape;
+
+pub use bounds::Axis;
+pub use domain::{Domain, Probes, START_MAX, slope};
+pub use search::{Findings, Pair, Search};
 
 use super::lb8;
 use super::learning_rate::Distance;
-use super::projection::Directions;
-use crate::base::sample::KeyedRng;
-use crate::model::objective::{Objective, Scratch};
-use crate::model::params::{End, Layout, State, TensorSpec};
 use crate::run::manifest::{BlackBox, FIRST_RATE};
-
-/// Binary logarithm of the model's unit, in sigmas. The range is then about a million sigmas to either side.
-const LSB_LOG2: i32 = -10;
-
-/// A parameter may start this many sigmas from zero. That leaves half of the range.
-pub const START_MAX: f64 = (1 << 19) as f64;
 
 /// No difference counts for more than this many medians. So one lucky episode does not decide a round.
 const CLIP: f64 = 2.0;
@@ -33,43 +38,8 @@ const EARLIER_ROUNDS: f64 = 4.0;
 /// The learning rate per sigma that the run has come, before it falls. Fitted to `experiments/results/black-boxes`.
 const GAIN: f64 = 3.0;
 
-/// The model at these parameters. `None` if one is not finite, or beyond [`START_MAX`].
-pub fn state(tensors: Vec<TensorSpec>, point: &[f64], sigmas: &[f64]) -> Option<State> {
-    let value = |(value, sigma): (&f64, &f64)| {
-        let units = value / sigma;
-        (units.abs() <= START_MAX).then(|| (units * f64::from(1 << -LSB_LOG2)).round() as i32)
-    };
-    let values = point.iter().zip(sigmas).map(value).collect::<Option<_>>()?;
-    let lsbs = vec![LSB_LOG2; tensors.len()];
-    State::from_values(Layout::new(tensors).with_lsbs(&lsbs)?, values).ok()
-}
-
-/// The parameters of a model, or those at an end of a probe.
-pub fn point(state: &State, end: Option<End<'_>>, sigmas: &[f64]) -> Vec<f64> {
-    let mut units = vec![0.0; state.layout().dim()];
-    state.write(end, &mut units);
-    units.iter().zip(sigmas).map(|(units, sigma)| f64::from(*units) * sigma).collect()
-}
-
-/// Half of the difference within each slot's pair. The objective gets a seed for each end, in place of rows. All members have the same
-/// seed for a slot, so they can repeat each other's calls.
-pub fn differences(
-    objective: &dyn Objective,
-    state: &State,
-    Directions { basis, round, slots }: Directions<'_>,
-    scratch: &mut Scratch,
-) -> Vec<f64> {
-    let directions = Vec::from_iter(slots.iter().map(|slot| basis.direction(round, *slot)));
-    let ends = directions.iter().flat_map(|direction| {
-        [true, false].map(|plus| Some(End { direction, epsilon_log2: 0, plus }))
-    });
-    let seeds = slots.iter().flat_map(|slot| {
-        let parts: [&[u8]; 2] = [&round.0.to_le_bytes(), &slot.0.to_le_bytes()];
-        // It fits a signed integer of any language.
-        [KeyedRng::new("rumormill v22 pair", &basis.draws, &parts).next_u32() >> 1; 2]
-    });
-    let values = objective.losses(state, &Vec::from_iter(ends), &Vec::from_iter(seeds), scratch);
-    values.chunks(2).map(|pair| (pair[0] - pair[1]) / 2.0).collect()
+fn dot(a: &[f64], b: &[f64]) -> f64 {
+    a.iter().zip(b).fold(0.0, |sum, (a, b)| sum + a * b)
 }
 
 /// The byte of a difference. Only zero becomes zero, so a scale that is far too large shows, and falls.
@@ -126,18 +96,6 @@ impl BlackBox {
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn a_point_comes_back_in_its_own_units() {
-        let tensors = || vec![TensorSpec::new("x", &[2])];
-        let sigmas = [1e-6, 1e4];
-        let state = state(tensors(), &[3e-5, -2e9], &sigmas).unwrap();
-        let back = point(&state, None, &sigmas);
-        assert!((back[0] - 3e-5).abs() < 1e-12 && back[1] == -2e9, "{back:?}");
-        for wrong in [1.0, f64::NAN] {
-            assert!(super::state(tensors(), &[wrong, 0.0], &sigmas).is_none());
-        }
-    }
 
     #[test]
     fn a_huge_difference_counts_for_two_medians_and_draws_for_nothing() {
