@@ -16,7 +16,7 @@ use super::result::{self, Comparison, mean};
 use super::tally::Tally;
 use super::{Parent, Start};
 
-/// The first round should begin soon, so the base model is measured with at most this number of seeds.
+/// The first round should begin soon, so the base model is measured with at most this number of seeds until the run's end.
 const BASE_SEEDS_MAX: usize = 20;
 
 /// What the function has given, for one seed after the other.
@@ -121,9 +121,7 @@ impl BlackBoxObjective {
 
     /// Whether the run's last model is clearly worse than its base model. The user is told, also if that is unclear.
     fn is_worse_than_start(&self, state: &State) -> bool {
-        let (start, mut end) = (self.measure(&self.base), self.measure(state));
-        let is_lower = mean(&end) < mean(&start);
-        end.truncate(start.len());
+        let [start, end] = [&self.base, state].map(|model| self.values_at(model, self.seeds));
         let comparison = result::compare(&start, &end, self.is_exact);
         let [before, after] = [&start, &end].map(|values| mean(values) as f32);
         let remedy = "a smaller sigma or more evaluations may help";
@@ -131,12 +129,12 @@ impl BlackBoxObjective {
             Comparison::Worse => warn!(
                 "the run has ended at {after:?}, which is worse than the {before:?} of its start, so the result is the start; {remedy}"
             ),
-            Comparison::Unclear if !is_lower => warn!(
-                "over {} seeds, the run has ended at {after:?}, and has started at {before:?}. Noise could explain that, so compare \
-                 both with more calls before you use the result",
+            Comparison::Unclear => warn!(
+                "over {} seeds, the run has ended at {after:?}, and has started at {before:?}. Noise could explain the difference, so \
+                 compare both with more calls before you use the result",
                 start.len()
             ),
-            _ => {}
+            Comparison::NoWorse => {}
         }
         comparison == Comparison::Worse
     }

@@ -10,9 +10,9 @@ pub const PARAMETERS_NAME: &str = "parameters.csv";
 /// How the end of a run compares with its start.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Comparison {
-    /// Its mean is no higher, or the function has given no values.
+    /// It is as good or better, or the function has given no values.
     NoWorse,
-    /// Its mean is higher, but noise could explain that.
+    /// Noise could explain the difference.
     Unclear,
     Worse,
 }
@@ -22,17 +22,17 @@ pub(super) fn compare(start: &[f64], end: &[f64], is_exact: bool) -> Comparison 
     let rises = start.iter().zip(end).map(|(start, end)| end - start);
     let rises = Vec::from_iter(rises.filter(|rise| !rise.is_nan()));
     let (count, rise) = (rises.len() as f64, mean(&rises));
-    if rise.is_nan() || rise <= 0.0 {
+    if rise.is_nan() || rises.iter().all(|rise| *rise == 0.0) {
         return Comparison::NoWorse;
     }
     let squares: f64 = rises.iter().map(|each| (each - rise).powi(2)).sum();
     let standard_error = (squares / (count - 1.0) / count).sqrt();
     // About the one-sided quantile of Student's t for 1 %. Few games can all be lost by chance, and then have no spread.
-    let is_significant = count >= 8.0 && rise > (2.33 + 5.0 / (count - 1.0)) * standard_error;
-    if is_exact || rise.is_infinite() || is_significant {
-        Comparison::Worse
-    } else {
-        Comparison::Unclear
+    let is_significant = count >= 8.0 && rise.abs() > (2.33 + 5.0 / (count - 1.0)) * standard_error;
+    match is_exact || rise.is_infinite() || is_significant {
+        true if rise > 0.0 => Comparison::Worse,
+        true => Comparison::NoWorse,
+        false => Comparison::Unclear,
     }
 }
 
@@ -89,12 +89,12 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_end_is_worse_only_if_noise_cannot_explain_it() {
+    fn an_end_is_better_or_worse_only_if_noise_cannot_explain_it() {
         let noise = [0.3, -0.3, 0.1, -0.1, 0.2, -0.2, 0.4, -0.4];
         let after = |rise: f64| compare(&[0.0; 8], &noise.map(|noise| rise + noise), false);
         assert_eq!(
-            [-0.1, 0.1, 1.0].map(after),
-            [Comparison::NoWorse, Comparison::Unclear, Comparison::Worse]
+            [-1.0, -0.1, 0.1, 1.0].map(after),
+            [Comparison::NoWorse, Comparison::Unclear, Comparison::Unclear, Comparison::Worse]
         );
         assert_eq!(compare(&[0.0; 2], &[1.0; 2], false), Comparison::Unclear);
         assert_eq!(compare(&[0.0; 2], &[1e-30; 2], true), Comparison::Worse);

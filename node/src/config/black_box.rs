@@ -167,6 +167,8 @@ impl RunArgs {
             busy("calling your function", || objective.warn_of_idle_parameters());
         }
         let first = busy("calling your function", || objective.measure(&objective.base))[0];
+        // At the end, the last model is measured, and the base model with the seeds that it still lacks.
+        let last_calls = 2 * objective.seeds - objective.measure(&objective.base).len();
         if repeats == Some(false) {
             say!(
                 "your function gives other values for the same parameters and seed, so members cannot audit each other. Each one's \
@@ -175,7 +177,7 @@ impl RunArgs {
         }
         let black_box = BlackBox {
             evaluations: evaluations.unwrap_or(0),
-            reserved: function.counts()[0] + objective.seeds as u64,
+            reserved: function.counts()[0] + last_calls as u64,
             ..self.settings(&start, noise, calls, members)?
         };
         let (pairs, seeds) = (f64::from(black_box.pairs), objective.seeds as u32);
@@ -203,7 +205,7 @@ impl RunArgs {
         let mut run = Prepared::new(manifest, loaded, Shards::Public);
         run.measuring_s = 2.0 * pairs * call_s;
         if let Some(limit_s) = self.seconds {
-            let end_s = START_AND_END_S + call_s * (seeds as usize + 2 * function.workers()) as f64;
+            let end_s = START_AND_END_S + call_s * (last_calls + 2 * function.workers()) as f64;
             run.limit_time(limit_s, began.elapsed().as_secs_f64() + end_s);
         }
         run.works()?;

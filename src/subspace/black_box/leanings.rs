@@ -12,7 +12,7 @@ use crate::base::id::Origin;
 const FADING: f64 = 0.03;
 
 /// A member stands out at this distance from the median. By chance, a mean has a standard deviation of about 0.12.
-const OUTLYING: f64 = 0.28;
+const OUTLYING: f64 = 0.3;
 
 /// One round counts for at most this number of standard deviations.
 const ROUND_MAX: f64 = 3.0;

@@ -11,7 +11,7 @@
 //! follows [the rule for noise](super::learning_rate).
 //!
 //! A search follows from seeds and bytes alone. It uses only arithmetic and square roots, which have the same bits on every system.
-//! Its constants are fitted to instances 11 to 20 of COCO's functions (`experiments/results/black-boxes`).
+//! Its constants are fitted to instances 11 to 35 of COCO's functions (`experiments/results/black-boxes`).
 
 use std::collections::BTreeMap;
 
@@ -28,24 +28,24 @@ use crate::run::manifest::{FIRST_RATE, Manifest};
 use crate::subspace::learning_rate::Distance;
 
 /// A probe is this number of steps wide.
-const WIDTH: f64 = 2.0;
+const WIDTH: f64 = 1.7;
 
 /// How fast the rate follows the agreement, and the most that its logarithm changes in a round.
-const GAIN: f64 = 0.38;
+const GAIN: f64 = 0.35;
 const CHANGE_MAX: f64 = 0.7;
 
 /// The rate is steady at this agreement, times the round's coverage.
-const STEADY: f64 = 0.025;
+const STEADY: f64 = 0.04;
 
 /// The part of the path that each step repeats.
-const MOMENTUM: f64 = 0.13;
+const MOMENTUM: f64 = 0.25;
 
 /// The part of the path that a round replaces, times the root of its coverage.
 const FORGETTING: f64 = 0.35;
 
-/// Among several members, most pairs are measured before the last update is known. They agree with it even if it has overshot. So
+/// Among several members, some pairs are measured before the last update is known. They agree with it even if it has overshot. So
 /// this part of an update joins the path a round later.
-const UNSEEN: f64 = 0.7;
+const UNSEEN: f64 = 0.35;
 
 /// The shape learns at its usual speed at this coverage.
 const USUAL_COVERAGE: f64 = 0.4;
@@ -174,6 +174,11 @@ impl Search {
     /// The noise of the function, relative to its slopes.
     pub fn noise(&self) -> f64 {
         self.noise.level()
+    }
+
+    /// Whether that noise is low enough for the probes to adapt.
+    pub fn is_noise_low(&self) -> bool {
+        self.noise.is_low
     }
 
     /// When members measure twins.

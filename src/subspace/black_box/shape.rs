@@ -11,7 +11,7 @@ use super::dot;
 const SHAPED_MAX: usize = 64;
 
 /// How fast it stretches and shrinks, fitted to COCO's functions.
-const STRETCH: f64 = 0.17;
+const STRETCH: f64 = 0.20;
 const SHRINK: f64 = 0.105;
 
 /// A square matrix, row by row, whose rows have length 1 on average. An empty one is the identity.

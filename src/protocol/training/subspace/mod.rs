@@ -3,13 +3,15 @@
 //! `worker` chooses the next assignment, and `own` signs its records. `closing` says when a round ends, and `rounds` turns its
 //! records into coefficients. `completing` says when this node is done with a height. `audits` repeats the assignments of others.
 //! `ending` has this node's part in an early end. `agreed` and `verdicts` have what all nodes conclude from the `records` of a height.
-//! `references` says which records count while members are away. `searching` adapts the probes of a black box.
+//! `references` says which records count while members are away. `searching` adapts the probes of a black box, and `freshness`
+//! lets them begin at the newest point.
 
 mod agreed;
 mod audits;
 mod closing;
 mod completing;
 mod ending;
+mod freshness;
 mod own;
 mod records;
 mod references;
@@ -200,7 +202,7 @@ impl Method for SubspaceTraining {
     }
 
     fn next_work(&mut self, node: Context<'_>, now: Time, out: &mut Vec<Output>) -> bool {
-        self.work(node.run, node.deciding, now, out)
+        self.work(node.run, node.deciding, || node.neighbors.round_trip_s(), now, out)
     }
 
     fn sign(&mut self, node: Context<'_>, height: u64, all: bool) -> Option<(Origin, Segment)> {
@@ -228,7 +230,9 @@ impl Method for SubspaceTraining {
     fn deadline(&self, node: Context<'_>, is_started: bool, is_recovering: bool) -> Option<Time> {
         let patience = self.patience_due(node.run, node.deciding).filter(|_| is_started);
         let complete = self.complete_due(node.run, node.deciding).filter(|_| !is_recovering);
-        [patience, complete, self.closing.grace_due, self.worker.due].into_iter().flatten().min()
+        let freshness = self.worker.wait.and_then(|wait| wait.until);
+        let all = [patience, complete, self.closing.grace_due, self.worker.due, freshness];
+        all.into_iter().flatten().min()
     }
 
     fn activity(&self, Context { run, deciding, .. }: Context<'_>) -> Activity {

@@ -7,6 +7,7 @@
 
 use super::SubspaceTraining;
 use super::agreed::{lengths_after, with_update};
+use super::freshness::Wait;
 use crate::base::clock::PoissonClock;
 use crate::base::id::{Origin, Round};
 use crate::base::time::Time;
@@ -55,6 +56,8 @@ pub(super) struct Worker {
     clock: PoissonClock,
     /// When the gradient clock fires next.
     pub(super) due: Option<Time>,
+    /// Its last wait for the others' records.
+    pub(super) wait: Option<Wait>,
     /// Whether it measures at all.
     pub(super) is_on: bool,
     /// What it waits for.
@@ -75,6 +78,7 @@ impl Worker {
             ended: None,
             clock,
             due: None,
+            wait: None,
             is_on: true,
             stalled: None,
         }
@@ -176,15 +180,19 @@ impl SubspaceTraining {
         &mut self,
         run: &Run,
         deciding: &Deciding,
+        round_trip_s: impl Fn() -> f64,
         now: Time,
         out: &mut Vec<Output>,
     ) -> bool {
         // The clock can fire during a report. A deadline in the past would wake the node without pause.
         self.worker.due.take_if(|due| *due <= now);
+        if let Some(wait) = &mut self.worker.wait {
+            wait.until.take_if(|until| *until <= now);
+        }
         if self.worker.task.is_some() {
             return false;
         }
-        match self.next_task(run, deciding, now, out) {
+        match self.next_task(run, deciding, round_trip_s, now, out) {
             Ok(Job::Measure(assignment)) if run.follows => {
                 self.abstain(run, deciding, &assignment);
                 (self.worker.due, self.worker.stalled) = (Some(now), None);
@@ -239,6 +247,7 @@ impl SubspaceTraining {
         &mut self,
         run: &Run,
         deciding: &Deciding,
+        round_trip_s: impl Fn() -> f64,
         now: Time,
         out: &mut Vec<Output>,
     ) -> Result<Job, Option<String>> {
@@ -308,6 +317,10 @@ impl SubspaceTraining {
                 self.worker.enter((self.worker.round + 1).max(self.rounds.closed));
                 continue;
             }
+            let may_wait = self.rounds.searches.is_some() && self.worker.position == 0 && has_time;
+            if may_wait && self.awaits_last_round(run, deciding, round_trip_s(), now) {
+                return Err(None);
+            }
             let piece = match gradient {
                 Gradient::Backprop => most,
                 Gradient::Probe => piece(run).min(most - self.worker.position),
@@ -372,8 +385,8 @@ impl SubspaceTraining {
         }
     }
 
-    /// Adds the bytes of measured projected gradients to this node's own records, or to its own audits. Returns whether a path of local
-    /// steps has ended.
+    /// Adds the bytes of measured projected gradients to this node's own records, or to its own audits. Returns whether
+    /// the others wait for them: after a path of local steps, or with narrow probes.
     pub(super) fn on_gradients(
         &mut self,
         run: &Run,
@@ -406,7 +419,7 @@ impl SubspaceTraining {
         self.stats.slots += grads.len().min(assignment.slots.len()) as u64;
         self.stats.failed += grads.iter().filter(|grad| !grad.is_finite()).count() as u64;
         self.add_grads(run, deciding, &assignment, grads);
-        assignment.path.is_some()
+        assignment.path.is_some() || self.has_narrow_probes(run, deciding)
     }
 
     fn add_grads(
