@@ -27,17 +27,17 @@ use crate::base::sample::KeyedRng;
 use crate::run::manifest::{FIRST_RATE, Manifest};
 use crate::subspace::learning_rate::Distance;
 
-/// A probe is this number of steps wide.
+/// A probe is this number of steps wide. At a low coverage, steps are short, so it is up to twice as many.
 const WIDTH: f64 = 1.7;
 
 /// How fast the rate follows the agreement, and the most that its logarithm changes in a round.
 const GAIN: f64 = 0.35;
 const CHANGE_MAX: f64 = 0.7;
 
-/// The rate is steady at this agreement, times the round's coverage.
+/// The rate is steady at this agreement, times the round's coverage. A low coverage counts up to four times.
 const STEADY: f64 = 0.04;
 
-/// The part of the path that each step repeats.
+/// The part of the path that each step repeats. At a low coverage, the path is mostly noise, so it is less.
 const MOMENTUM: f64 = 0.25;
 
 /// The part of the path that a round replaces, times the root of its coverage.
@@ -47,7 +47,7 @@ const FORGETTING: f64 = 0.35;
 /// this part of an update joins the path a round later.
 const UNSEEN: f64 = 0.35;
 
-/// The shape learns at its usual speed at this coverage.
+/// A round's *coverage* is its number of pairs per parameter, up to 1. Below this one, it is low.
 const USUAL_COVERAGE: f64 = 0.4;
 
 /// The shape does not learn from longer steps than this, in sigmas. The run is far from any minimum then, and a shape that is
@@ -121,8 +121,12 @@ fn signs(draws: &RunId, round: Round, parameters: usize) -> Vec<f64> {
 }
 
 /// These signs times a slot's row of the Walsh matrix. So the directions of a round are nearly orthogonal.
+///
+/// Members take slots in turn, and few parameters have only a few directions. So a slot's high bits are folded into its low ones.
+/// Otherwise a member would repeat one direction, and nobody would contradict a liar there.
 fn direction(signs: &[f64], slot: Slot) -> Vec<f64> {
-    let entry = |(index, sign): (u32, &f64)| match (index & slot.0).count_ones() % 2 {
+    let row = (0..u32::BITS).step_by(2).fold(0, |row, shift| row ^ (slot.0 >> shift));
+    let entry = |(index, sign): (u32, &f64)| match (index & row).count_ones() % 2 {
         0 => *sign,
         _ => -sign,
     };
@@ -199,7 +203,7 @@ impl Search {
         if let Some(update) = next.update(draws, found) {
             let parameters = update.len() as f64;
             let coverage = (found.measured as f64 / parameters).min(1.0);
-            next.step(&update, found.schedule);
+            next.step(&update, found.schedule, coverage);
             if self.noise.is_low {
                 next.adapt(&update, coverage);
             } else {
@@ -244,8 +248,9 @@ impl Search {
         size.is_normal().then(|| update.iter().map(|entry| entry / size).collect())
     }
 
-    fn step(&mut self, update: &[f64], schedule: f64) {
-        let momentum = if self.noise.is_low { MOMENTUM } else { 0.0 };
+    fn step(&mut self, update: &[f64], schedule: f64, coverage: f64) {
+        let momentum = MOMENTUM * (coverage / USUAL_COVERAGE).min(1.0);
+        let momentum = if self.noise.is_low { momentum } else { 0.0 };
         let way = update.iter().zip(&self.path).map(|(update, path)| update + momentum * path);
         let length = self.rate * schedule;
         for (offset, change) in self.offset.iter_mut().zip(self.shape.times(&Vec::from_iter(way))) {
@@ -254,17 +259,18 @@ impl Search {
         self.squares += length * length;
     }
 
-    /// Adapts rate, shape and width. `coverage` is the round's number of pairs per parameter, up to 1.
+    /// Adapts rate, shape and width.
     fn adapt(&mut self, update: &[f64], coverage: f64) {
         let agreement = dot(update, &self.path) / update.len() as f64;
-        self.rate *= growth(GAIN * (agreement - STEADY * coverage));
+        let thinness = (USUAL_COVERAGE / coverage).clamp(1.0, 4.0);
+        self.rate *= growth(GAIN * (agreement - STEADY * coverage * thinness));
         if self.rate < SHAPING_RATE_MAX {
             let speed = (coverage / USUAL_COVERAGE).sqrt().sqrt();
             self.rate *= self.shape.learn(update, &self.path, speed);
         }
         self.rate = self.rate.clamp(RATES[0], RATES[1]);
         let narrowing = if self.noise.level() == 0.0 { NARROWING_EXACT } else { NARROWING };
-        self.width = (WIDTH * self.rate).max(narrowing * self.width).min(1.0);
+        self.width = (WIDTH * thinness.sqrt() * self.rate).max(narrowing * self.width).min(1.0);
     }
 
     /// Widens the probes, and lets the rate fall slowly enough to average the noise away.
