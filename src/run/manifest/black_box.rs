@@ -7,7 +7,6 @@ use super::{Manifest, ManifestError, Subspace, is_default};
 use crate::model::direction::PAGE_SLOTS;
 use crate::model::objective::BLACK_BOX;
 use crate::model::params::State;
-use crate::subspace::black_box::noise;
 
 /// Maximum number of parameters. Each call gets all of them as text.
 pub const BLACK_BOX_PARAMETERS_MAX: usize = 1 << 20;
@@ -18,7 +17,7 @@ const SIGMAS_MAX: usize = 10_000;
 /// The same for [`BlackBox::bounds`].
 const BOUNDS_MAX: usize = 2_000;
 
-/// Maximum number of parameters whose probes adapt. Each height's outcome has three numbers for each. A larger model needs millions
+/// Maximum number of parameters whose probes adapt. Each height's outcome has four numbers for each. A larger model needs millions
 /// of calls before narrower probes would help.
 pub const ADAPTIVE_MAX: usize = 1024;
 
@@ -35,6 +34,12 @@ const ROUNDS_MIN: u64 = 25;
 
 /// The first learning rate, in units of sigma.
 pub const FIRST_RATE: f64 = 0.25;
+
+/// The noise of a function whose slopes say nothing.
+pub const NOISE_MAX: f64 = 2.0;
+
+/// Probes begin to adapt below this noise. It is fitted to COCO's noisy functions.
+pub const LOW_NOISE: f64 = 0.1;
 
 /// The values that a parameter may have.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Serialize, Deserialize)]
@@ -59,13 +64,13 @@ impl Bounds {
     }
 }
 
-/// How a run begins whose [probes adapt](crate::subspace::black_box::Search).
+/// How a run begins whose probes adapt.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Adaptive {
     /// The coordinates of the base model.
     pub start: Vec<f64>,
-    /// The function's [noise] there, as the creator has measured it.
+    /// The function's noise there, relative to its slopes, as the creator has measured it.
     pub noise: f64,
 }
 
@@ -144,7 +149,7 @@ impl BlackBox {
     /// These settings with probes that adapt. With little noise, each round teaches something, so members share the fewest pairs
     /// of a round instead of each having them.
     pub fn adapting(mut self, adaptive: Adaptive, calls: u64, members: usize) -> BlackBox {
-        if adaptive.noise < noise::LOW {
+        if adaptive.noise < LOW_NOISE {
             let least = PAIRS[0].div_ceil(members.max(1) as u64);
             (self.pairs, self.pairs_max) = pairs(calls, members, least);
         }
@@ -193,7 +198,7 @@ impl BlackBox {
                 start.len() as u64 == parameters
                     && start.len() <= ADAPTIVE_MAX
                     && start.iter().all(|coordinate| coordinate.is_finite())
-                    && (0.0..=noise::NOISE_MAX).contains(noise)
+                    && (0.0..=NOISE_MAX).contains(noise)
             }),
             "black_box.adaptive",
             "does not fit the parameters: `rumormill init --minimize` writes it"

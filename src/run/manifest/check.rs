@@ -55,7 +55,11 @@ impl Manifest {
         );
         self.check_own_rows()?;
         self.check_sparse()?;
-        let [fewest, most] = if self.sparse.is_some() { [1, 1] } else { [2, 256] };
+        let [fewest, most] = match () {
+            () if self.sparse.is_some() => [1, 1],
+            () if self.is_black_box() => [1, 256],
+            () => [2, 256],
+        };
         check_ranges(&[
             ("rounds", self.rounds, 1, 1 << 40),
             ("rounds_per_height", self.rounds_per_height.into(), fewest, most),

@@ -10,6 +10,7 @@ mod subspace;
 
 pub use black_box::{
     ADAPTIVE_MAX, Adaptive, BLACK_BOX_PARAMETERS_MAX, BlackBox, Bounds, EngineList, FIRST_RATE,
+    LOW_NOISE, NOISE_MAX,
 };
 pub use check::ManifestError;
 pub(crate) use check::require;
@@ -621,6 +622,6 @@ mod tests {
     fn only_released_versions_and_the_present_one_are_accepted() {
         let accepts =
             |version: &u16| Manifest { version: *version, ..Manifest::template() }.check().is_ok();
-        assert_eq!(Vec::from_iter((0..30).filter(accepts)), [15, 19, 20, 21, 22]);
+        assert_eq!(Vec::from_iter((0..30).filter(accepts)), [15, 19, 20, 21, 22, 23]);
     }
 }

@@ -6,12 +6,10 @@
 use bincode::{Decode, Encode};
 
 use crate::base::id::{Origin, Round};
+use crate::run::manifest::LOW_NOISE;
+pub use crate::run::manifest::NOISE_MAX;
 
-/// The noise of a function whose slopes say nothing.
-pub const NOISE_MAX: f64 = 2.0;
-
-/// Probes begin to adapt below the first level, and stop above the second. Both are fitted to COCO's noisy functions.
-pub const LOW: f64 = 0.1;
+/// Probes that have begun to adapt stop above this noise. It is fitted to COCO's noisy functions.
 const HIGH: f64 = 0.3;
 
 /// The median of this number of rounds counts. So neither outliers nor a quarter of liars decide.
@@ -55,7 +53,7 @@ pub fn level(twins: &[[f64; 2]], slopes: impl Iterator<Item = f64>) -> Option<f6
 
 impl Noise {
     pub(super) fn new(level: f64) -> Noise {
-        Noise { recent: vec![level; FIRST_WORTH], is_low: level < LOW }
+        Noise { recent: vec![level; FIRST_WORTH], is_low: level < LOW_NOISE }
     }
 
     pub(super) fn level(&self) -> f64 {
@@ -65,7 +63,7 @@ impl Noise {
     pub(super) fn note(&mut self, level: f64) {
         self.recent.insert(0, level);
         self.recent.truncate(REMEMBERED);
-        self.is_low = self.level() < if self.is_low { HIGH } else { LOW };
+        self.is_low = self.level() < if self.is_low { HIGH } else { LOW_NOISE };
     }
 
     pub(super) fn twins(&self) -> TwinSchedule {

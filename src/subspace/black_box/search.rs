@@ -63,6 +63,9 @@ const NARROWING: f64 = 0.8;
 const WIDENING: f64 = 1.04;
 const WIDENING_DRAWN: f64 = 2.0;
 
+/// Shorter steps than this, in sigmas, are not taken back. Probes reach as far.
+const RETREAT_MIN: f64 = 0.5;
+
 /// In noise, the rate changes by at most this factor in a round.
 const NOISY_CHANGE_MAX: f64 = 1.19;
 
@@ -108,6 +111,8 @@ pub struct Search {
     path: Vec<f64>,
     /// The part of the last update that is not in the path yet.
     unseen: Vec<f64>,
+    /// The last step, or what is left of it after retreats.
+    last_step: Vec<f64>,
     /// The sum of the squared lengths of all steps.
     squares: f64,
     noise: Noise,
@@ -154,6 +159,7 @@ impl Search {
             shape: Shape::round(parameters),
             path: vec![0.0; parameters],
             unseen: vec![0.0; parameters],
+            last_step: vec![0.0; parameters],
             squares: 0.0,
             noise,
             leanings: Leanings::default(),
@@ -212,6 +218,7 @@ impl Search {
             next.extend_path(&update, coverage, found.members.len());
         } else if found.measured > 0 && found.pairs.is_empty() {
             next.width = (self.width * WIDENING_DRAWN).min(1.0);
+            next.retreat();
         }
         if let Some(level) = found.noise {
             next.noise.note(level);
@@ -253,10 +260,27 @@ impl Search {
         let momentum = if self.noise.is_low { momentum } else { 0.0 };
         let way = update.iter().zip(&self.path).map(|(update, path)| update + momentum * path);
         let length = self.rate * schedule;
-        for (offset, change) in self.offset.iter_mut().zip(self.shape.times(&Vec::from_iter(way))) {
-            *offset += length * change;
+        self.last_step = self.shape.times(&Vec::from_iter(way));
+        for (offset, change) in self.offset.iter_mut().zip(&mut self.last_step) {
+            *change *= length;
+            *offset += *change;
         }
         self.squares += length * length;
+    }
+
+    /// Takes half of the last step back, after a round of draws. A step that is longer than the probes can end where the function
+    /// is infinite or flat all around, and nothing there shows the way back.
+    fn retreat(&mut self) {
+        let length = (dot(&self.last_step, &self.last_step) / self.offset.len() as f64).sqrt();
+        if !self.noise.is_low || length < RETREAT_MIN {
+            return;
+        }
+        for (offset, change) in self.offset.iter_mut().zip(&mut self.last_step) {
+            *change /= 2.0;
+            *offset -= *change;
+        }
+        self.rate = self.rate.min(length / 2.0);
+        self.path.fill(0.0);
     }
 
     /// Adapts rate, shape and width.
@@ -300,7 +324,7 @@ impl Search {
         let fits = |vector: &Vec<f64>| {
             vector.len() == parameters && vector.iter().all(|entry| entry.abs() < 1e30)
         };
-        [&self.offset, &self.path, &self.unseen].into_iter().all(fits)
+        [&self.offset, &self.path, &self.unseen, &self.last_step].into_iter().all(fits)
             && (RATES[0]..=RATES[1]).contains(&self.rate)
             && (RATES[0]..=1.0).contains(&self.width)
             && (0.0..1e60).contains(&self.squares)
