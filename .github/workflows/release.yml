@@ -29,6 +29,11 @@ jobs:
       - uses: actions/checkout@v5
       - run: rustup component add clippy rustfmt
       - run: .ci/run
+      # It installs kubo, for the tests of public relays.
+      - if: github.ref_type == 'tag'
+        uses: mamba-org/setup-micromamba@v2
+        with:
+          init-shell: none
       - if: github.ref_type == 'tag'
         run: .ci/release
 

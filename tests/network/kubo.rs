@@ -87,6 +87,7 @@ impl Internet {
             format!("--txt-record=_dnsaddr.bootstrap.example,dnsaddr=/dnsaddr/one.bootstrap.example/p2p/{id}"),
             format!("--txt-record=_dnsaddr.one.bootstrap.example,dnsaddr=/dns/one.bootstrap.example/tcp/443/wss/p2p/{id}"),
             format!("--txt-record=_dnsaddr.one.bootstrap.example,dnsaddr=/dns/one.bootstrap.example/tcp/4001/p2p/{id}"),
+            format!("--txt-record=_dnsaddr.one.bootstrap.example,dnsaddr=/dns/one.bootstrap.example/udp/4001/quic-v1/p2p/{id}"),
             "--host-record=one.bootstrap.example,11.1.0.1".into(),
             "--local=/example/".into(),
         ]);
@@ -118,7 +119,9 @@ impl Internet {
                 command.env_remove(name);
             }
         }
-        self.network
-            .start_any(&format!("h{home}"), command.env("RUMORMILL_BOOTSTRAP", &self.bootstrap))
+        // Each home remembers its own servers.
+        command.env("XDG_DATA_HOME", self.path(&format!("user-{home}")));
+        command.env("RUMORMILL_BOOTSTRAP", &self.bootstrap);
+        self.network.start_any(&format!("h{home}"), &command)
     }
 }

@@ -111,6 +111,31 @@ fn a_ticket_and_its_run_outlast_the_relays_and_the_addresses() {
 
 #[test]
 #[ignore = "networks: needs root, kubo and dnsmasq"]
+fn homes_meet_without_the_bootstrap_node_and_a_failure_names_it() {
+    let mut internet = Internet::new("g", 5, &[KEEPS, CHANGES, KEEPS]);
+    let (creator, _) = share(&internet, "run", &format!("--public-relays {LONG}"));
+    creator.wait_for("It works from most homes");
+    creator.signal("INT");
+    creator.end();
+    internet.servers.remove(0);
+
+    // The creator has only the servers that it remembers, and the friend only the ticket's.
+    let (creator, ticket) = share(&internet, "run", "");
+    creator.wait_for("It works from most homes");
+    goes_on(&join(&internet, 2, "run", &ticket));
+    assert!(internet.path("user-2/rumormill/public-servers").exists());
+
+    internet.servers.clear();
+    let ended = join(&internet, 3, "run", &ticket).end();
+    let says = |words| ended.stderr.contains(words);
+    assert!(
+        ended.code == 4 && says("(bootstrap.example)") && says("RUMORMILL_BOOTSTRAP"),
+        "{ended:#?}"
+    );
+}
+
+#[test]
+#[ignore = "networks: needs root, kubo and dnsmasq"]
 fn without_a_hole_both_are_told_and_a_vpn_helps() {
     let mut internet = Internet::new("n", 1, &[NO_HOLE, NO_HOLE]);
     let (creator, ticket) = share(&internet, "run", &format!("--public-relays {SHORT}"));

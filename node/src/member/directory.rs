@@ -17,6 +17,7 @@ use rumormill::run::manifest::{Admission, Founders, Manifest};
 use crate::config::run_file::RunFile;
 use crate::config::ticket::TicketLine;
 use crate::daemon::sync::download;
+use crate::net::Starts;
 use crate::storage::checkpoint::{self, CheckpointDelta};
 use crate::storage::file::{oldest, write_atomically, write_secret};
 use crate::storage::identity::{FILE_NAME, Identity, peer_of};
@@ -112,6 +113,12 @@ pub(crate) fn kept_relays(directory: &Path, named: &[Multiaddr]) -> Result<Vec<M
     let text: String = named.iter().map(|relay| format!("{relay}\n")).collect();
     write_atomically(&path, text)?;
     Ok(named.to_vec())
+}
+
+/// The first servers that a node asks in the public network. All nodes of a user share what they remember.
+pub(crate) fn public_starts() -> Result<Starts> {
+    let file = home().ok().map(|home| home.join("public-servers"));
+    Ok(Starts::new(crate::config::address::bootstrap()?, file))
 }
 
 /// Whether the node borrows public relays, as the user has chosen now or at an earlier start.

@@ -25,7 +25,7 @@ use crate::daemon::peers::{Peering, names};
 use crate::daemon::report::api::Handle;
 use crate::daemon::report::page;
 use crate::daemon::report::terminal;
-use crate::member::directory::{kept_public_relays, kept_relays};
+use crate::member::directory::{kept_public_relays, kept_relays, public_starts};
 use crate::net::{
     NetworkConfig, Reach, allow_oversized, has_public_relays, network_limits, peer_of, port_of,
     reach, usable_here,
@@ -250,7 +250,7 @@ pub(crate) fn network_config(
         up_limit_bytes_per_s: run.and_then(|run| Limits::new(part, run).sent_per_s),
         announce: args.announce.clone(),
         relays,
-        public: is_public.then(address::bootstrap).transpose()?,
+        public: is_public.then(public_starts).transpose()?,
         allow,
         ..usual
     });

@@ -8,6 +8,7 @@ use smart_default::SmartDefault;
 
 use super::error::NetworkError;
 use super::exchange::FRAME_LEN_LIMIT;
+use super::public::Starts;
 
 /// Settings of a [`Network`](super::Network). The defaults are for a node on its own machine;
 /// [`NetworkConfig::loopback`] is for many nodes in one process.
@@ -30,8 +31,8 @@ pub struct NetworkConfig {
     pub announce: Vec<Multiaddr>,
     /// Relays to connect to at the start. The node has reservations at up to two relays, these or others.
     pub relays: Vec<Multiaddr>,
-    /// The bootstrap nodes of the public network, if the node borrows relays there. It needs `nat`.
-    pub public: Option<Vec<Multiaddr>>,
+    /// The first servers of the public network, if the node borrows relays there. It needs `nat`.
+    pub public: Option<Starts>,
     /// Whether the node only asks something, and is gone soon. It makes no reservation, and others do not note its addresses.
     pub is_visitor: bool,
     /// Resolve `/dns…` addresses. Turning this off saves a resolver per node.

@@ -79,5 +79,5 @@ pub use fetch::TooLong;
 pub use libp2p::{Multiaddr, PeerId};
 pub use limits::{allow_oversized, network_limits};
 pub use network::{IdleNetwork, Network};
-pub use public::BOOTSTRAP;
+pub use public::{BOOTSTRAP, Starts};
 pub use relay_server::{RelayEvent, RelayServer};

@@ -2,46 +2,103 @@
 //!
 //! libp2p's DNS transport reads the system's name servers once. A service may start before there are any, and a laptop
 //! changes its network. So each dial of a name gets a new resolver here.
+//!
+//! It also dials the records of a name one after the other. In a network without UDP, the QUIC record would use up the time of the
+//! TCP record. So it only resolves here, and all records are dialed at once.
 
 use std::io;
+use std::net::IpAddr;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll};
 
+use hickory_resolver::config::NameServerConfig;
 use libp2p::core::transport::{Boxed, DialOpts, ListenerId, TransportError, TransportEvent};
 use libp2p::futures::FutureExt;
-use libp2p::futures::future::BoxFuture;
+use libp2p::futures::future::{BoxFuture, Pending, select_ok};
 use libp2p::multiaddr::Protocol;
 use libp2p::{Multiaddr, Transport, dns};
 use parking_lot::Mutex;
 
+/// The most records of a name that are dialed.
+const RECORDS_MAX: usize = 16;
+
+type Resolver = dns::tokio::Transport<Records>;
+
 /// A transport that resolves names before it dials.
 pub(super) struct WithNames<O> {
-    /// The resolvers of dials that are under way share it.
+    /// The dials that are under way share it.
     inner: Arc<Mutex<Boxed<O>>>,
-    resolver: fn(WithNames<O>) -> dns::tokio::Transport<WithNames<O>>,
+    resolver: fn(Records) -> Resolver,
 }
 
 impl<O> WithNames<O> {
     pub(super) fn new(inner: Boxed<O>) -> Self {
-        Self { inner: Arc::new(Mutex::new(inner)), resolver: Self::system_resolver }
+        Self { inner: Arc::new(Mutex::new(inner)), resolver: system_resolver }
+    }
+}
+
+fn system_resolver(records: Records) -> Resolver {
+    Resolver::system(records.clone()).unwrap_or_else(|error| {
+        // On macOS, one name server with a zone is enough for that.
+        tracing::debug!(%error, "the system's name servers cannot be read");
+        let text = std::fs::read_to_string("/etc/resolv.conf").unwrap_or_default();
+        resolver_with(name_servers(&text), records)
+    })
+}
+
+/// The name servers of a `resolv.conf`, except for those with a zone, such as `fe80::1%en0`.
+fn name_servers(text: &str) -> Vec<IpAddr> {
+    let server = |line: &str| match Vec::from_iter(line.split_whitespace())[..] {
+        ["nameserver", address, ..] => address.parse().ok(),
+        _ => None,
+    };
+    text.lines().filter_map(server).collect()
+}
+
+/// Without any name server, a resolver still knows `localhost` and the hosts file.
+fn resolver_with(servers: Vec<IpAddr>, records: Records) -> Resolver {
+    let servers = servers.into_iter().map(NameServerConfig::udp_and_tcp).collect();
+    let config = dns::ResolverConfig::from_parts(None, Vec::new(), servers);
+    Resolver::custom(records, config, dns::ResolverOpts::default())
+}
+
+/// Notes the numeric addresses that a resolver finds. It refuses each one, so the resolver goes on to the next.
+#[derive(Clone, Default)]
+struct Records(Arc<Mutex<Vec<Multiaddr>>>);
+
+impl Transport for Records {
+    type Output = ();
+    type Error = io::Error;
+    type ListenerUpgrade = Pending<io::Result<()>>;
+    type Dial = Pending<io::Result<()>>;
+
+    fn listen_on(
+        &mut self,
+        _: ListenerId,
+        address: Multiaddr,
+    ) -> Result<(), TransportError<io::Error>> {
+        Err(TransportError::MultiaddrNotSupported(address))
     }
 
-    fn share(&self) -> Self {
-        Self { inner: Arc::clone(&self.inner), resolver: self.resolver }
+    fn remove_listener(&mut self, _: ListenerId) -> bool {
+        false
     }
 
-    fn system_resolver(self) -> dns::tokio::Transport<Self> {
-        dns::tokio::Transport::system(self.share()).unwrap_or_else(|error| {
-            tracing::debug!(%error, "the system names no name server");
-            self.local_resolver()
-        })
+    fn dial(
+        &mut self,
+        address: Multiaddr,
+        _: DialOpts,
+    ) -> Result<Self::Dial, TransportError<io::Error>> {
+        self.0.lock().push(address.clone());
+        Err(TransportError::MultiaddrNotSupported(address))
     }
 
-    /// A resolver without name servers. It knows `localhost` and the hosts file.
-    fn local_resolver(self) -> dns::tokio::Transport<Self> {
-        let config = dns::ResolverConfig::from_parts(None, Vec::new(), Vec::new());
-        dns::tokio::Transport::custom(self, config, dns::ResolverOpts::default())
+    fn poll(
+        self: Pin<&mut Self>,
+        _: &mut Context<'_>,
+    ) -> Poll<TransportEvent<Self::ListenerUpgrade, io::Error>> {
+        Poll::Pending
     }
 }
 
@@ -75,10 +132,20 @@ impl<O: Send + 'static> Transport for WithNames<O> {
         if !address.iter().any(is_name) {
             return self.inner.lock().dial(address, options);
         }
-        // The resolver calls this function again, with numeric addresses.
-        let dial = (self.resolver)(self.share()).dial(address, options);
-        let dial = dial.map_err(|error| error.map(io::Error::other))?;
-        Ok(dial.map(|result| result.map_err(io::Error::other)).boxed())
+        let (records, inner) = (Records::default(), Arc::clone(&self.inner));
+        let resolving = (self.resolver)(records.clone()).dial(address, options);
+        let resolving = resolving.map_err(|error| error.map(io::Error::other))?;
+        let dialing = async move {
+            let refusal = resolving.await.err();
+            let addresses = std::mem::take(&mut *records.0.lock());
+            let dial = |address| inner.lock().dial(address, options).ok();
+            let dials = Vec::from_iter(addresses.into_iter().filter_map(dial).take(RECORDS_MAX));
+            if dials.is_empty() {
+                return Err(refusal.map_or(io::ErrorKind::NotFound.into(), io::Error::other));
+            }
+            Ok(select_ok(dials).await?.0)
+        };
+        Ok(dialing.boxed())
     }
 
     fn poll(
@@ -98,15 +165,21 @@ mod tests {
 
     use super::*;
 
+    #[test]
+    fn a_name_server_with_a_zone_does_not_hide_the_others() {
+        let text = "# macOS\nsearch home\nnameserver fe80::1%en0\nnameserver  192.168.1.1\r\n";
+        assert_eq!(name_servers(text), [IpAddr::from([192, 168, 1, 1])]);
+    }
+
     #[tokio::test]
     async fn each_dial_of_a_name_asks_for_name_servers_and_localhost_needs_none() {
         static ASKED: AtomicUsize = AtomicUsize::new(0);
         let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
         let port = listener.local_addr().unwrap().port();
         let mut transport = WithNames::new(libp2p::tcp::tokio::Transport::default().boxed());
-        transport.resolver = |transport| {
+        transport.resolver = |records| {
             ASKED.fetch_add(1, Ordering::Relaxed);
-            transport.local_resolver()
+            resolver_with(Vec::new(), records)
         };
         for (host, is_reached, asked) in [
             ("ip4/127.0.0.1", true, 0),

@@ -121,7 +121,7 @@ impl Network {
         let public = config
             .public
             .clone()
-            .map(|first| Public::new(local, first, !config.is_visitor, &bytes));
+            .map(|starts| Public::new(local, starts, !config.is_visitor, &bytes));
         let (public, gate) = (public.transpose()?, Gate::new(config.public.is_some()));
         let behaviour = Behaviour::new(&keypair, &config, relay, &gate)?;
         let swarm_config = libp2p::swarm::Config::with_tokio_executor()
@@ -460,6 +460,7 @@ impl Network {
     fn peer_options(&mut self, peer: PeerId, mut addresses: Vec<Multiaddr>) -> DialOpts {
         let borrows = addresses.extract_if(.., |own| reach(own) == Reach::PublicRelays).count() > 0;
         if let Some(public) = self.public.as_mut().filter(|_| borrows) {
+            public.start_at_relays_of(&addresses);
             let mut ways = public.places.ways_to(peer, Instant::now());
             // libp2p gives up the second of two calls at a relay that it is still connecting to. A lookup's address has worked from here.
             let found = Vec::from_iter(ways.iter().filter_map(relay_of).map(|own| own.0));

@@ -327,7 +327,7 @@ fn judge(addresses: &[Multiaddr]) -> Finding {
         Reach::Vpn => Ok("friends in this machine's VPN reach it".into()),
         Reach::Relayed => Ok("others reach this machine through the relay".into()),
         Reach::PublicRelays => Err(
-            "no public relay has taken this node yet: check that this machine reaches the internet, and that names resolve".into(),
+            "no public relay has taken this node yet: check that this machine reaches the internet, and that names resolve; RUMORMILL_BOOTSTRAP names other bootstrap nodes".into(),
         ),
         Reach::Private | Reach::Loopback => Err(
             "this machine is behind a router that opens no port by itself (UPnP): friends elsewhere need \

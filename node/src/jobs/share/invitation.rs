@@ -13,7 +13,7 @@ use super::args::ShareArgs;
 use super::reach::{STRANGERS_LEARN, is_for_all};
 use crate::config::ticket::TicketSecret;
 use crate::daemon::report::api::Handle;
-use crate::member::directory::{kept_public_relays, kept_relays};
+use crate::member::directory::{kept_public_relays, kept_relays, public_starts};
 use crate::member::launch::OnStarted;
 use crate::member::project::HASH_DIGITS;
 use crate::member::tickets::{command, secret, terms};
@@ -124,8 +124,9 @@ fn where_it_works(addresses: &[Multiaddr], has_relay: bool) -> String {
              {STRANGERS_LEARN}"
         ),
         () if has_public_relays(addresses) => format!(
-            "No relay of the public IPFS network has answered yet; is this machine online, and do names resolve? The node keeps \
-             looking, and this ticket works as soon as it has one. {STRANGERS_LEARN}"
+            "No relay has taken this node yet. It keeps looking, and this ticket works as soon as it has one. If that lasts, {}. \
+             {STRANGERS_LEARN}",
+            public_starts().map_or_else(|error| error.to_string(), |starts| starts.silence())
         ),
         () if has(Reach::Relayed) || (!has_relay && addresses.iter().any(is_for_all)) => {
             "It works from every network, unless a firewall blocks this machine's port.".into()

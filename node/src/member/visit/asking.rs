@@ -10,10 +10,10 @@ use rumormill::data::summary::SUMMARY_LEN_MAX;
 use rumormill::protocol::message::{Request, Response};
 use rumormill_supervisor::{DEADLINES, duration};
 
-use crate::config::address::bootstrap;
 use crate::config::amount::Bytes;
 use crate::config::node_settings::ANY;
 use crate::console::Unreachable;
+use crate::member::directory::public_starts;
 use crate::net::{
     NO_HOLE, Network, NetworkConfig, NetworkEvent, REMEDIES, has_public_relays, network_limits,
     peer_of, usable_here,
@@ -68,7 +68,7 @@ impl Visit {
         let ports = ANY.iter().filter(|_| is_public).filter_map(|address| address.parse().ok());
         let config = NetworkConfig {
             listen: usable_here(ports.collect()),
-            public: is_public.then(bootstrap).transpose()?,
+            public: is_public.then(public_starts).transpose()?,
             mdns: false,
             redial_max: Duration::from_secs(if is_public { 8 } else { 2 }),
             ..NetworkConfig::default()
@@ -222,7 +222,9 @@ impl Visit {
 
     fn unreachable(&self) -> anyhow::Error {
         let names: Vec<String> = self.addresses.iter().map(Multiaddr::to_string).collect();
-        let problem = self.problem.as_deref().unwrap_or("no answer");
+        let silence = self.network.public_silence();
+        let problem =
+            silence.as_ref().or(self.problem.as_ref()).map_or("no answer", String::as_str);
         let remedy = match self.guest {
             Some(_) if !has_public_relays(&self.addresses) => {
                 "; the run may also have ended. If that member has left an open run, ask another one for `rumormill invite`"

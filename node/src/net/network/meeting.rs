@@ -35,6 +35,11 @@ impl Meeting {
 }
 
 impl Network {
+    /// What to tell the user if this node borrows public relays, and no server has answered its last lookup.
+    pub fn public_silence(&self) -> Option<String> {
+        self.public.as_ref()?.silence()
+    }
+
     /// Whether there is a connection to the peer that is no meeting.
     pub(super) fn reaches(&self, peer: PeerId) -> bool {
         self.connections.values().any(|own| own.peer == peer && own.meeting.is_none())

@@ -8,16 +8,19 @@
 
 mod places;
 mod search;
+mod starts;
 
 use std::sync::Arc;
 use std::time::Instant;
 
 use libp2p::{Multiaddr, PeerId};
 
+use super::address::relay_of;
 use super::error::NetworkError;
 use super::transport::ByteCounts;
 use places::Places;
 use search::Search;
+pub use starts::Starts;
 
 /// The bootstrap nodes of IPFS, as kubo has them.
 pub const BOOTSTRAP: [&str; 6] = [
@@ -33,24 +36,37 @@ pub const BOOTSTRAP: [&str; 6] = [
 pub(super) struct Public {
     pub(super) places: Places,
     search: Search,
+    starts: Starts,
 }
 
 impl Public {
     /// The node `reserves` unless nobody is to call it.
     pub(super) fn new(
         local: PeerId,
-        bootstrap: Vec<Multiaddr>,
+        starts: Starts,
         reserves: bool,
         bytes: &Arc<ByteCounts>,
     ) -> Result<Public, NetworkError> {
         let places = Places::new(local, reserves, Instant::now());
-        Ok(Public { places, search: Search::new(bootstrap, bytes)? })
+        Ok(Public { places, search: Search::new(bytes)?, starts })
+    }
+
+    /// Lets lookups also begin at the relays of these addresses.
+    pub(super) fn start_at_relays_of(&mut self, addresses: &[Multiaddr]) {
+        for relay in addresses.iter().filter_map(relay_of) {
+            self.starts.add(&relay);
+        }
+    }
+
+    /// What to tell the user if no server has answered the last lookup.
+    pub(super) fn silence(&self) -> Option<String> {
+        self.search.is_unanswered.then(|| self.starts.silence())
     }
 
     /// Begins the lookups that are due.
     pub(super) fn look_up(&mut self, now: Instant) {
         while let Some(peer) = self.places.take_due(now) {
-            self.search.look_up(peer);
+            self.search.look_up(peer, self.starts.all());
         }
     }
 
@@ -58,6 +74,7 @@ impl Public {
     pub(super) async fn next_found(&mut self) -> (PeerId, Vec<PeerId>) {
         let (peer, found) = self.search.next().await;
         tracing::debug!(%peer, relays = found.len(), "public relays were looked up");
+        self.starts.remember(&found);
         (peer, self.places.on_found(peer, found, Instant::now()))
     }
 }

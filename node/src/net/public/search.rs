@@ -67,9 +67,10 @@ struct Lookup {
 /// The client. It connects to nobody before the first lookup.
 pub(super) struct Search {
     swarm: Swarm<Client>,
-    bootstrap: Vec<Multiaddr>,
     servers: BTreeMap<ConnectionId, Server>,
     lookups: Vec<Lookup>,
+    /// Whether the last lookup has ended without any answer.
+    pub(super) is_unanswered: bool,
 }
 
 /// The place of a peer's relays in the DHT. Servers expect a multihash of SHA-256's length.
@@ -93,11 +94,7 @@ fn best_address(dialed: &Multiaddr, named: Vec<Multiaddr>) -> Multiaddr {
 }
 
 impl Search {
-    /// `bootstrap` has the addresses of the first servers, with their peer ids.
-    pub(super) fn new(
-        bootstrap: Vec<Multiaddr>,
-        bytes: &Arc<ByteCounts>,
-    ) -> Result<Search, NetworkError> {
+    pub(super) fn new(bytes: &Arc<ByteCounts>) -> Result<Search, NetworkError> {
         let keypair = Keypair::generate_ed25519();
         let local = keypair.public().to_peer_id();
         let mut config = kad::Config::new(kad::PROTOCOL_NAME);
@@ -117,13 +114,17 @@ impl Search {
         let config =
             libp2p::swarm::Config::with_tokio_executor().with_idle_connection_timeout(IDLE_TIME);
         let swarm = Swarm::new(transport, client, local, config);
-        Ok(Search { swarm, bootstrap, servers: BTreeMap::new(), lookups: Vec::new() })
+        Ok(Search { swarm, servers: BTreeMap::new(), lookups: Vec::new(), is_unanswered: false })
     }
 
-    /// Begins to look for the relays near a peer.
-    pub(super) fn look_up(&mut self, peer: PeerId) {
+    /// Begins to look for the relays near a peer. `starts` are the addresses of the first servers, with their peer ids.
+    pub(super) fn look_up<'a>(
+        &mut self,
+        peer: PeerId,
+        starts: impl Iterator<Item = &'a Multiaddr>,
+    ) {
         let kad = &mut self.swarm.behaviour_mut().kad;
-        for address in &self.bootstrap {
+        for address in starts {
             if let Some(server) = peer_of(address) {
                 kad.add_address(&server, address.clone());
             }
@@ -196,8 +197,9 @@ impl Search {
                 ..
             })) => {
                 let lookup = self.lookups.extract_if(.., |own| own.query == id).next()?;
+                self.is_unanswered = stats.num_successes() == 0;
                 // This machine may have a new address. Otherwise connections stay, since kubo allows only one new one in five seconds.
-                for id in self.servers.keys().filter(|_| stats.num_successes() == 0) {
+                for id in self.servers.keys().filter(|_| self.is_unanswered) {
                     self.swarm.close_connection(*id);
                 }
                 return Some(lookup.peer);
