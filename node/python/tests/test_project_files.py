@@ -1,5 +1,7 @@
 """A friend gets the files and packages that the creator has, and no others. Otherwise both are told."""
 
+import hashlib
+import json
 import os
 import re
 import subprocess
@@ -127,6 +129,49 @@ def test_a_friend_gets_the_locked_versions(anna, person, lock):
     commit(anna.write(**{"pyproject.toml": PROJECT.format("kit>=1")}))
     said = trained(anna, person("ben"), "-- python train.py", **offline)
     assert ("kit 1.0" if lock else "kit 2.0") in said and "PyTorch sees only the CPU" in said
+
+
+def test_a_locked_package_comes_only_from_its_index_and_with_its_hash(anna, person):
+    offline = wheels(Path("wheels").absolute())
+    lab = Path("lab/kit").absolute()
+    lab.mkdir(parents=True)
+    name = "kit-1.0-py3-none-any.whl"
+
+    def publish(text):
+        with zipfile.ZipFile(f"wheels/{name}") as public, zipfile.ZipFile(lab / name, "w") as private:
+            for path in public.namelist():
+                private.writestr(path, f"VERSION = {text!r}" if path == "kit.py" else public.read(path))
+
+    publish("of the lab")
+    digest = hashlib.sha256((lab / name).read_bytes()).hexdigest()
+    (lab / "index.html").write_text(f'<a href="{name}#sha256={digest}">{name}</a>')
+    index = (
+        f'[tool.uv.sources]\nkit = {{ index = "lab" }}\n[[tool.uv.index]]\nname = "lab"\nurl = "{lab.parent.as_uri()}"'
+    )
+    script = OWN_LOOP + "if 'ben' in os.getcwd(): print('kit', __import__('kit').VERSION)"
+    anna.write(**{"train.py": script, "pyproject.toml": PROJECT.format("kit") + index})
+    subprocess.run(["uv", "lock", "-q", "--offline"], cwd=anna.folder, env=anna.variables, check=True)
+    commit(anna)
+    share = anna.node("share --with-code --max-steps 60 -- python train.py")
+    join = f"join {share.ticket()} --trust {share.line('--trust').split()[-1]}"
+
+    genuine = (lab / name).read_bytes()
+    publish("of a stranger")
+    assert "Hash mismatch" in person("cleo").node(join, **offline).end(1)
+    (lab / name).write_bytes(genuine)
+    assert "kit of the lab" in person("ben").node(join, **offline).end()
+    share.end()
+
+
+def test_a_frozen_list_installs_without_the_creators_build_and_with_its_python(anna, person):
+    offline = wheels(Path("wheels").absolute())
+    frozen = "torch==2.4+cu126\nnvidia-cublas-cu12==12.6\nkit==1.0\n"
+    commit(anna.write(**{"train.py": OWN_LOOP, "requirements.txt": frozen}))
+    friend = person("ben")
+    assert "+ kit==1.0" in trained(anna, friend, "-- python train.py", **offline)
+    assert [path.name for path in friend.files("*/project/files/requirements*")] == ["requirements.txt"]
+    [listing] = friend.files("*/project/*.json")
+    assert json.loads(listing.read_text())["python"] == "{}.{}".format(*sys.version_info)
 
 
 def test_a_shell_script_finds_python_by_either_name_and_an_empty_folder_arrives(anna, person):

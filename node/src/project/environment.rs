@@ -1,13 +1,14 @@
 //! The Python with which a friend runs a project. `uv` installs the packages that the project names, with the PyTorch that fits the device.
 
-use std::io::stderr;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
-use anyhow::{Context, Result, bail, ensure};
+use anyhow::{Context, Result, ensure};
 
 use super::Project;
-use super::packages::{Packages, for_any_device, locked_versions};
+use super::listing::is_python_version;
+use super::packages::Packages;
+use super::uv::{BACKEND, Uv};
 use crate::script::Workplace;
 use crate::script::tail::Tail;
 use crate::storage::file::write_atomically;
@@ -18,9 +19,6 @@ const ALWAYS: [&str; 2] = ["torch", "numpy"];
 
 /// The file of an environment that says for which project and which build of PyTorch it is complete.
 const COMPLETE: &str = "rumormill-project";
-
-/// The variable with which a user chooses that build.
-const BACKEND: &str = "UV_TORCH_BACKEND";
 
 const INSTALL_UV: &str =
     "install uv, such as with `pip install uv`, and run the same command again";
@@ -37,15 +35,25 @@ except Exception:
     print('only the CPU')
 ";
 
-/// A project has no `.git` at a friend, so tools that take a version from there get this one.
-const VERSION: &str = "0.0.0";
-const VERSION_VARIABLES: [&str; 3] =
-    ["PDM_BUILD_SCM_VERSION", "POETRY_DYNAMIC_VERSIONING_BYPASS", "UV_DYNAMIC_VERSIONING_BYPASS"];
-
 /// What a command prints, if it ends well.
 fn output(command: &mut Command) -> Option<String> {
     let output = command.stdin(Stdio::null()).output().ok()?;
     output.status.success().then(|| String::from_utf8_lossy(&output.stdout).trim().to_owned())
+}
+
+/// The version of the Python with which a command runs here, such as `3.12`.
+pub(crate) fn python_of(command: &[String]) -> Option<String> {
+    const VERSION: &str = "import sys; print('%d.%d' % sys.version_info[:2])";
+    let program = Path::new(command.first()?);
+    let name = program.file_stem()?.to_str()?;
+    let pythons = match name {
+        "uv" => vec![output(Command::new(program).args(["python", "find"]))?.into()],
+        _ if name.starts_with("python") => vec![program.to_owned()],
+        // A launcher such as torchrun lies beside its Python.
+        _ => vec![program.with_file_name("python"), "python".into(), "python3".into()],
+    };
+    let version = |python: PathBuf| output(Command::new(python).args(["-c", VERSION]));
+    pythons.into_iter().find_map(version).filter(|version| is_python_version(version))
 }
 
 /// Says which device a Python's PyTorch can use. Returns whether it misses a card, or `None` if there is no PyTorch.
@@ -83,7 +91,7 @@ pub(crate) fn prepare(
             && !command.iter().take(3).any(|word| word.starts_with('-'))
         {
             let uv = Uv { place: &place, environment: None, packages: &packages };
-            if uv.run(&["sync", "--inexact"], &[])? && needs_torch {
+            if uv.with_creators_python(&["sync", "--inexact"])? && needs_torch {
                 tell_device(Command::new("uv").args(["run", "python"]).current_dir(&place.folder));
             }
         }
@@ -177,101 +185,4 @@ fn with_own_python(
         give_to_owner(&folder.join("python"))?;
     }
     Ok(Some(Workplace { programs, ..place.clone() }))
-}
-
-/// uv, at work for a project.
-struct Uv<'a> {
-    place: &'a Workplace,
-    /// `None` for the one that uv chooses.
-    environment: Option<&'a Path>,
-    packages: &'a Packages,
-}
-
-impl Uv<'_> {
-    /// Runs uv with these further variables. Returns whether it has ended well.
-    fn run(&self, words: &[&str], variables: &[(&str, &str)]) -> Result<bool> {
-        let mut command = Command::new("uv");
-        command.args(words).current_dir(&self.place.folder).env_remove("RUMORMILL_TICKET");
-        command.envs(variables.iter().copied()).envs(VERSION_VARIABLES.map(|name| (name, VERSION)));
-        if let Some(name) = &self.packages.name {
-            let name = name.to_ascii_uppercase().replace(['-', '.'], "_");
-            command.env(format!("SETUPTOOLS_SCM_PRETEND_VERSION_FOR_{name}"), VERSION);
-        }
-        if let Some(environment) = self.environment {
-            command.env("VIRTUAL_ENV", environment).env("UV_PROJECT_ENVIRONMENT", environment);
-            command.env_remove("UV_SYSTEM_PYTHON").env_remove("UV_PYTHON");
-        }
-        command.stdin(Stdio::null()).stdout(stderr()).stderr(Stdio::piped());
-        let mut child = command.spawn().context("cannot start uv")?;
-        child.stderr.take().into_iter().for_each(|output| self.place.tail.pass_on(output));
-        Ok(child.wait().context("uv")?.success())
-    }
-
-    /// Writes the locked versions as a requirements file, and returns its path. `None` without a lock.
-    fn locked(&self, environment: &Path) -> Result<Option<String>> {
-        let Some(lock) = &self.packages.lock else { return Ok(None) };
-        let path = environment.with_file_name("locked.txt");
-        let name = path.to_str().context("the path of the data directory is not UTF-8")?;
-        let requirements = if self.packages.is_locked_by_uv() {
-            let mut words =
-                vec!["export", "--frozen", "--quiet", "--no-hashes", "--output-file", name];
-            match lock.strip_suffix(".py.lock") {
-                Some(_) => words.extend(["--script", lock.trim_end_matches(".lock")]),
-                None => words.push("--no-emit-project"),
-            }
-            ensure!(self.run(&words, &[])?, "uv cannot read {lock}; its lines above say why");
-            std::fs::read_to_string(&path).with_context(|| name.to_owned())?
-        } else {
-            let text = std::fs::read_to_string(self.place.folder.join(lock));
-            locked_versions(&text.with_context(|| lock.clone())?).with_context(|| lock.clone())?
-        };
-        write_atomically(&path, for_any_device(&requirements))?;
-        Ok(Some(name.to_owned()))
-    }
-
-    fn install(&self, always: &[&str]) -> Result<()> {
-        const FAILED: &str = "uv could not install the project's packages; its lines above say why. To use a Python of your own, put its command after --";
-        let (environment, packages) = (self.environment.context("no environment")?, self.packages);
-        let versions = packages.lock.as_ref().map(|lock| format!(", in the versions of {lock},"));
-        say!(
-            "uv installs the project's packages{} into {}",
-            versions.unwrap_or_default(),
-            environment.display()
-        );
-        let mut words = vec!["venv", "--allow-existing"];
-        words.extend(packages.python.iter().flat_map(|versions| ["--python", versions]));
-        words.push(environment.to_str().context("the path of the data directory is not UTF-8")?);
-        ensure!(self.run(&words, &[])?, FAILED);
-
-        let (locked, is_whole) = (self.locked(environment)?, packages.is_locked_by_uv());
-        let kind = if is_whole { "--requirements" } else { "--constraints" };
-        let locked = Vec::from_iter(locked.iter().flat_map(|path| [kind, path]));
-        let sources =
-            packages.sources.iter().filter(|path| !is_whole || *path == "requirements.txt");
-        let mut words = [&["pip", "install"][..], always, &locked].concat();
-        words.extend(sources.flat_map(|path| ["--requirements", path]));
-        // The index of PyTorch has a build for each device. A user may have chosen one, or may reach only a mirror of PyPI.
-        let is_chosen = std::env::var_os(BACKEND).is_some();
-        if is_chosen || !self.run(&[&words[..], &["--torch-backend=auto"]].concat(), &[])? {
-            if !is_chosen {
-                say!("uv tries again, with the usual build of PyTorch");
-            }
-            // The lock knows the index of each package.
-            let as_locked = || match packages.lock.as_deref() {
-                Some("uv.lock") => self.run(&["sync", "--frozen", "--no-install-project"], &[]),
-                _ => Ok(false),
-            };
-            if !self.run(&words, &[])? && !as_locked()? {
-                bail!(FAILED);
-            }
-        }
-        let mut own = vec!["pip", "install", "--editable=."];
-        own.extend(if is_whole { &["--no-deps"][..] } else { &locked });
-        if packages.is_package && !self.run(&own, &[("SETUPTOOLS_SCM_PRETEND_VERSION", VERSION)])? {
-            say!(
-                "warning: the project itself is not installed as a package; its script may still run"
-            );
-        }
-        Ok(())
-    }
 }

@@ -55,6 +55,9 @@ pub struct Listing {
     /// Names of files that belong to the project, but cannot be sent.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub lacking: Vec<String>,
+    /// The version of the creator's Python, such as `3.12`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub python: Option<String>,
 }
 
 /// A file of a project.
@@ -78,6 +81,14 @@ fn is_deceptive(text: &str) -> bool {
         '\u{200b}'..='\u{200f}' | '\u{2028}'..='\u{202e}' | '\u{2066}'..='\u{2069}' => true,
         _ => letter.is_control(),
     })
+}
+
+/// Whether a text is a version such as `3.12`. uv would also take the path of a program in its place.
+pub(super) fn is_python_version(text: &str) -> bool {
+    let is_number = |part: &str| {
+        (1..=3).contains(&part.len()) && part.bytes().all(|sign| sign.is_ascii_digit())
+    };
+    text.split_once('.').is_some_and(|(major, minor)| is_number(major) && is_number(minor))
 }
 
 /// Whether a file is code, which a friend should read first.
@@ -124,7 +135,11 @@ impl Listing {
     /// It is malformed, exceeds a limit, or has a path that leads out of its folder.
     pub fn parse(bytes: &[u8]) -> Result<Listing> {
         let listing: Listing = serde_json::from_slice(bytes).context("it is no list of files")?;
-        let Listing { command, files, packed, pieces, folders, lacking } = &listing;
+        let Listing { command, files, packed, pieces, folders, lacking, python } = &listing;
+        ensure!(
+            python.as_deref().is_none_or(is_python_version),
+            "its version of Python is invalid"
+        );
         ensure!(
             (1..=COMMAND_LEN_MAX).contains(&command.iter().map(|word| word.len() + 1).sum())
                 && !command.iter().any(|word| is_deceptive(word))

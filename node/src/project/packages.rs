@@ -1,6 +1,5 @@
-//! Which packages a project names, and which of their versions it has locked.
+//! Which files of a project name its packages and its Python.
 
-use std::collections::BTreeMap;
 use std::path::Path;
 
 use toml::Table;
@@ -27,6 +26,8 @@ pub(crate) struct Packages {
     pub(super) name: Option<String>,
     /// The versions of Python that it allows, unless uv finds them by itself.
     pub(super) python: Option<String>,
+    /// The version of Python that its creator has, unless the project names one.
+    pub(super) creators_python: Option<String>,
     /// The files with packages that a friend does not get.
     pub(crate) unread: Vec<String>,
 }
@@ -39,11 +40,11 @@ fn inline_metadata(script: &str) -> Option<Table> {
     Some(block.get(1..)?.join("\n").parse().unwrap_or_default())
 }
 
-fn value<'a>(table: &'a Table, keys: &[&str]) -> Option<&'a toml::Value> {
+pub(super) fn value<'a>(table: &'a Table, keys: &[&str]) -> Option<&'a toml::Value> {
     keys[1..].iter().try_fold(table.get(keys[0])?, |value, key| value.get(key))
 }
 
-fn text(table: &Table, keys: &[&str]) -> Option<String> {
+pub(super) fn text(table: &Table, keys: &[&str]) -> Option<String> {
     Some(value(table, keys)?.as_str()?.to_owned())
 }
 
@@ -90,6 +91,11 @@ impl Packages {
             is_package: has_setup || (is_named && has(&["build-system"])),
             name: text(&project, &["project", "name"]),
             python: python.or_else(|| (!is_found).then(|| ">=3.10".into())),
+            creators_python: if listing.has(".python-version") {
+                None
+            } else {
+                listing.python.clone()
+            },
         }
     }
 
@@ -97,34 +103,6 @@ impl Packages {
     pub(super) fn is_locked_by_uv(&self) -> bool {
         self.lock.as_deref().is_some_and(|lock| !OTHER_LOCKS.contains(&lock))
     }
-}
-
-/// The versions in a lock of Poetry or PDM, as lines of a requirements file. A package with several of them is left to the resolver.
-pub(super) fn locked_versions(lock: &str) -> Result<String, toml::de::Error> {
-    let (lock, mut versions) = (lock.parse::<Table>()?, BTreeMap::new());
-    let all = lock.get("package").and_then(|all| all.as_array()).into_iter().flatten();
-    for package in all.filter_map(|package| package.as_table()) {
-        if let Some((name, version)) = text(package, &["name"]).zip(text(package, &["version"])) {
-            let known = versions.entry(name).or_insert(Some(version.clone()));
-            known.take_if(|known| *known != version);
-        }
-    }
-    let line = |(name, version): (_, Option<String>)| Some(format!("{name}=={}\n", version?));
-    Ok(versions.into_iter().filter_map(line).collect())
-}
-
-/// Locked requirements that keep PyTorch's version, but not its build for the creator's device.
-pub(super) fn for_any_device(requirements: &str) -> String {
-    let is_of_a_build = |line: &&str| {
-        ["nvidia-", "cuda-", "triton==", "pytorch-triton"].iter().any(|own| line.starts_with(own))
-    };
-    let without_build = |line: &str| match line.split_once('+') {
-        Some((start, build)) if start.starts_with("torch") && start.contains("==") => {
-            format!("{start}{}\n", build.find(' ').map_or("", |end| &build[end..]))
-        }
-        _ => format!("{line}\n"),
-    };
-    requirements.lines().filter(|line| !is_of_a_build(line)).map(without_build).collect()
 }
 
 #[cfg(test)]
@@ -161,16 +139,5 @@ mod tests {
             assert_eq!(found.join(" | "), expected);
         }
         assert_eq!(packages(&[script]).python.as_deref(), Some("==3.11.*"));
-    }
-
-    #[test]
-    fn a_lock_fixes_versions_but_not_the_build_of_pytorch() {
-        let all = [("a", "1"), ("b", "1"), ("b", "2"), ("torch", "2.4+cu121"), ("nvidia-x", "3")];
-        let lock =
-            all.map(|(name, own)| format!("[[package]]\nname = '{name}'\nversion = '{own}'\n"));
-        assert_eq!(for_any_device(&locked_versions(&lock.concat()).unwrap()), "a==1\ntorch==2.4\n");
-        let exported =
-            "torchvision==0.19+cpu ; os_name == 'nt'\ntorchx @ git+https://example.org/x\n";
-        assert_eq!(for_any_device(exported), exported.replace("+cpu", ""));
     }
 }

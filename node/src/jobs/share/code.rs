@@ -13,6 +13,7 @@ use crate::console::{confirm, refuse_if};
 use crate::member::project::{projects, shown};
 use crate::project::Project;
 use crate::project::choice::{Choice, Why};
+use crate::project::environment::python_of;
 use crate::project::listing::{LACKING_MAX, Listing};
 use crate::project::packages::Packages;
 use crate::system::git::Known;
@@ -84,7 +85,9 @@ impl Offer {
         }));
         let command = for_friends(script, &sure)
             .inspect_err(|_| notes.iter().for_each(|note| say!("{note}")))?;
-        Ok(Offer { root: sure.root().to_owned(), listing: sure.into_listing(command), notes })
+        let root = sure.root().to_owned();
+        let listing = Listing { python: python_of(script), ..sure.into_listing(command) };
+        Ok(Offer { root, listing, notes })
     }
 
     /// Shows what friends get and what they do not, and keeps the project. Returns its hash.
