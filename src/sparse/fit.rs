@@ -58,6 +58,13 @@ fit! {
     delay_staleness: f64 = 1.0, 0.0..=1000.0;
     /// With overlap, a member takes up to this multiple of a round's steps while its record travels. Then it waits.
     ahead_rounds: f64 = 3.0, 0.0..=1000.0;
+    /// With overlap, a script's fragment is sent again after as few as this number of steps. With 0, that is `local_steps`.
+    period_min: u16 = 0, 0.0..=1024.0;
+    /// With overlap, this number of steps is added to the time of an exchange, because a member notices its result only after a step.
+    /// A round goes on until then anyway, but a plan that is too long leaves the links idle.
+    delay_allowance: f64 = 0.5, 0.0..=16.0;
+    /// A script's record looks ahead by at most this multiple of the cosine between its successive pseudo-gradients.
+    lookahead: f64 = 0.0, 0.0..=4.0;
     /// Rounds do not grow so long that a run has fewer.
     rounds_min: u16 = 12, 1.0..=65535.0;
     /// The fewest rounds if members have own files. Such members drift apart sooner.
@@ -157,8 +164,21 @@ impl Fit {
         keys.into_iter().filter_map(|(key, is_set)| is_set.then_some(key)).collect()
     }
 
-    /// The numbers of a new run of scripts.
+    /// The numbers of a new run of scripts that train on while records travel. Their rounds are as short as the links allow.
     pub fn of_scripts() -> Fit {
+        Fit {
+            period_min: 4,
+            delay_allowance: 0.0,
+            doubling_group: 80.0,
+            paying_stalenesses: 9.0,
+            power_from_log2: 3,
+            lookahead: 0.75,
+            ..Fit::of_waiting_scripts()
+        }
+    }
+
+    /// The numbers of a new run of scripts that wait for each exchange.
+    pub fn of_waiting_scripts() -> Fit {
         Fit { trust_margin: 0.75, trust_noise: 5.0, ..Fit::default() }
     }
 }

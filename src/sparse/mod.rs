@@ -15,7 +15,7 @@
 //! member keeps a part of its residual in its weights. The [`judge`] says which records count, and [`plan`] chooses `H` and `G`. The fitted
 //! numbers are settings of the run ([`fit`]). In a run with *overlap*, a round has one [`fragment`] of the model, and members train on while
 //! its records travel. The steps are taken by [`built_in`], or by a script ([`own_loop`]). Both make the sums of their steps
-//! [`orthogonal`]. Sites with own tables add an adaptive `outer` step instead.
+//! [`orthogonal`]. Sites with own tables add an adaptive `outer` step instead. A script's records also have a `lookahead`.
 
 pub mod adamw;
 pub mod buffers;
@@ -27,6 +27,7 @@ pub mod fragment;
 pub mod gram;
 pub mod job;
 pub mod judge;
+mod lookahead;
 pub mod member;
 pub mod orthogonal;
 pub mod outcome;

@@ -15,6 +15,7 @@ use std::ops::Range;
 use super::buffers;
 use super::fragment::{Fragment, SLICES};
 use super::job::{Job, LastRecord, Trained};
+use super::lookahead::Lookahead;
 use super::member::{Member, OpenRound};
 use crate::base::float::pow2_f64;
 use crate::model::params::{Layout, STATE_MAX, State, Tensor};
@@ -111,6 +112,7 @@ pub struct OwnLoop {
     frozen: Option<u32>,
     /// The part of the residual that its last record has held back.
     held_part: f32,
+    lookahead: Lookahead,
     /// The steps that the loop has left, if it has said so.
     pub steps_left: Option<u32>,
 }
@@ -155,6 +157,7 @@ impl OwnLoop {
             cut: None,
             frozen: None,
             held_part: 0.0,
+            lookahead: Lookahead::default(),
             steps_left: None,
         }
     }
@@ -306,6 +309,8 @@ impl OwnLoop {
         file: &mut F,
     ) -> Result<Result<Trained, Unfit>, F::Error> {
         let (job, mut has_moved) = (&open.job, steps == 0 || open.is_near_end);
+        let looks_ahead = !is_behind && self.may_look_ahead(job);
+        self.lookahead.begin(looks_ahead.then(|| self.member.range(job.cut).len()));
         for slice in job.cut.split() {
             match self.accumulate(agreed, slice, file)? {
                 Ok(moved) => has_moved |= moved,
@@ -320,7 +325,31 @@ impl OwnLoop {
             self.member.forget(job.cut);
         }
         self.cut = (self.member.overlaps && !self.writes_moves).then_some(job.cut);
-        self.record(agreed, open, steps, is_behind, file).map(Ok)
+        // A record is about as late as the last round was long.
+        let delay = f32::from(steps) / (job.backlog.unsent + u64::from(steps)).max(1) as f32;
+        let mut ahead = self.lookahead.end(job.cut, delay, self.member.fit.lookahead as f32);
+        let first = self.member.range(job.cut).start;
+        self.member.accumulate(first, 1.0, &ahead);
+        let trained = self.record(agreed, open, steps, is_behind, file);
+        for step in &mut ahead {
+            *step = -*step;
+        }
+        self.member.accumulate(first, 1.0, &ahead);
+        trained.map(Ok)
+    }
+
+    /// Whether the record of a job should look ahead. That helps only others, and only if the loop keeps pace with them. Rounds
+    /// with the whole model are the last ones, or follow a late one.
+    fn may_look_ahead(&self, job: &Job) -> bool {
+        let has_usual_start = |start: &Start| matches!(start, Start::Agreed(_));
+        self.member.fit.lookahead > 0.0
+            && job.sends
+            && !job.is_alone
+            && job.weight.is_none()
+            && !self.is_ahead()
+            && !self.writes_moves
+            && job.cut.count() > 1
+            && self.starts[job.cut.slices()].iter().all(has_usual_start)
     }
 
     /// Makes a record without the loop, whose last cut had the whole model. It has ended, or that cut came too late for its round.
@@ -397,6 +426,7 @@ impl OwnLoop {
                     values.iter_mut().zip(&*start).for_each(|(value, start)| *value -= start);
                     rounding = if has_moved { 0.0 } else { ROUNDING * largest(start) };
                 }
+                self.lookahead.collect(values);
                 has_moved = has_moved || largest(values) > rounding;
                 unmoved += if has_moved {
                     0

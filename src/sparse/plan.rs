@@ -6,7 +6,7 @@
 //! members drift apart. The plan weighs this *staleness* against the time that members wait:
 //!
 //! ```text
-//! (H + τ) · (1 + (G/48)²)        with the usual fit: groups of 32 cost as much as 1.4 times the steps, groups of 128 as 8 times
+//! (H + τ) · (1 + (G/48)²)        groups of 32 cost as much as 1.4 times the steps; for scripts, 48 is 80
 //! ```
 //!
 //! `τ` is at most `H/2`. A result that comes a whole `H` late would make the members oscillate.
@@ -251,13 +251,18 @@ impl Planner<'_> {
         }
     }
 
-    /// The choice in which members train on. They notice a result only after a step, so its delay is rounded up.
+    /// The choice in which members train on.
     fn overlapped(&self, plan: Plan, senders: usize) -> Choice {
         let (fit, count) = (&self.sparse.fit, f64::from(plan.fragment.count()));
-        let delay = self.exchange_s(&plan) / f64::from(plan.timing.step_s) + 0.5;
-        let least = f64::from(self.sparse.local_steps);
-        let least = if self.has_loss_reports { least } else { (least / count).round() };
-        let least = least.max(self.steps_min().into());
+        let delay = self.exchange_s(&plan) / f64::from(plan.timing.step_s) + fit.delay_allowance;
+        let fewest = |period: u16| {
+            let period = f64::from(period);
+            let steps = if self.has_loss_reports { period } else { (period / count).round() };
+            steps.max(self.steps_min().into())
+        };
+        let usual = fewest(self.sparse.local_steps);
+        let may_be_shorter = fit.period_min > 0 && self.has_fragments();
+        let least = if may_be_shorter { fewest(fit.period_min).min(usual) } else { usual };
         let needed = (delay.round() * if count > 1.0 { 1.0 } else { 2.0 }).max(least);
         let most = (self.most_steps(&plan) / count).floor().max(least);
         let steps = needed.min(most);
@@ -268,7 +273,7 @@ impl Planner<'_> {
             self.staleness(&plan, count * steps.max(delay) + fit.delay_staleness * delay)
         };
         let is_too_slow =
-            needed > least && self.is_too_stale(&plan, senders, staleness(needed, delay));
+            needed > usual && self.is_too_stale(&plan, senders, staleness(needed, delay));
         Choice {
             cost: self.cost(staleness(steps, hidden), 1.0 + (delay - hidden) / steps),
             plan: Plan { steps: steps as u16, ahead: ahead as u16, is_too_slow, ..plan },
@@ -336,7 +341,7 @@ impl Plan {
         exchange.saturating_add(self.steps.saturating_sub(exchange.min(self.ahead)))
     }
 
-    /// The exponent `p` of the outer step, in eighths: usually `log₂(H·G/16) / 5`, from 0 to ¾. With few bytes per step, a number has grown
+    /// The exponent `p` of the outer step, in eighths: `log₂(H·G/16) / 5`, from 0 to ¾; for scripts, 16 is 8. With few bytes per step, a number has grown
     /// for long before a member sends it, and other members would send the same later. So it must not be divided by all members.
     pub fn power_8(&self, fit: &Fit) -> u8 {
         let steps_per_byte = self.period().max(1) << self.group_log2;

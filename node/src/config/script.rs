@@ -112,7 +112,7 @@ impl RunArgs {
             monna,
             overlap,
             orthogonalize: !self.no_orthogonalize && description.may_orthogonalize,
-            fit: Fit::of_scripts(),
+            fit: if overlap { Fit::of_scripts() } else { Fit::of_waiting_scripts() },
             ..sparse
         });
         freeze(&mut manifest, description);

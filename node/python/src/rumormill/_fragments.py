@@ -55,9 +55,13 @@ class Fragments:
         # The parts of that which a device still copies: each with its place, its numbers and the end of its copy.
         self.owed: list[tuple[torch.Tensor, torch.Tensor, torch.cuda.Event]] = []
 
+    def places(self, span: Sequence[int]) -> range:
+        """The places of the tensors that have numbers in a range."""
+        return range(bisect_right(self.starts, span[0]) - 1, bisect_right(self.starts, span[1] - 1))
+
     def parts(self, span: Sequence[int]) -> Iterator[Part]:
         first, end = span
-        places = range(bisect_right(self.starts, first) - 1, bisect_right(self.starts, end - 1))
+        places = self.places(span)
         for place, tensor in zip(places, self.weights.shared(places), strict=True):
             start, stop = self.starts[place], self.starts[place + 1]
             low, high = max(first, start), min(end, stop)

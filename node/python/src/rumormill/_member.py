@@ -327,8 +327,11 @@ class Member:
 
     def _cut(self, reason: str | None) -> None:
         """Writes the round's fragment, or for a `reason` all weights, and tells the node."""
-        node, now, began, worked = self._node, self._round, time.monotonic(), time.thread_time()
+        node, now = self._node, self._round
         assert now.order
+        if reason is None:
+            self._orthogonalizer.before_cut(self._fragments.places(now.order["cut"]))
+        began, worked = time.monotonic(), time.thread_time()
         self._weights.check_thawed()
         if node.link or self._weights.is_sharded:
             is_last = reason is not None or (now.is_limited and now.taken >= now.left)

@@ -11,7 +11,7 @@ import math
 import re
 import sys
 import time
-from collections.abc import Collection
+from collections.abc import Collection, Iterable
 from dataclasses import dataclass
 from typing import Any
 
@@ -26,8 +26,10 @@ from ._weights import Weights
 
 # A sum has this number of steps, or more if there is no time for it. With more than the maximum, it gains too little.
 STEPS, STEPS_MAX = 6, 32
-# The part of the script's time that may be spent.
-TIME_SHARE = 0.045
+# A matrix that is about to be sent is corrected from this number of steps on.
+STEPS_MIN = 3
+# The part of the script's time that may be spent, and the part of that which early corrections may use up.
+TIME_SHARE, EARLY_PART = 0.045, 0.8
 # The part of a device's memory that may be taken, of what the script has left free.
 MEMORY_SHARE = 0.25
 # The Newton-Schulz iteration of Muon (Jordan et al. 2024), and the copies of a matrix that it needs.
@@ -177,8 +179,19 @@ class Orthogonalizer:
         if oldest[0].steps >= STEPS_MAX:
             self.stop("that would take more than 5 % of its time")
 
-    def has_time(self) -> bool:
-        return self.group.share(self.stopwatch.seconds < TIME_SHARE * (time.monotonic() - self.began))
+    def before_cut(self, places: Iterable[int]) -> None:
+        """Corrects the matrices that are about to be sent, so that the others hear of that now."""
+        if not self.matrices:
+            return
+        ids = {id(self.weights.trained.get(self.weights.names[place])) for place in places}
+        for matrix in self.matrices:
+            is_due = id(matrix.value) in ids and matrix.steps >= STEPS_MIN and matrix.value.grad is not None
+            if is_due and not self.open and not matrix.has_moved() and self.has_time(EARLY_PART):
+                with self.stopwatch.running(matrix.sum.device, matrix.sum.shape):
+                    matrix.correct()
+
+    def has_time(self, part: float = 1) -> bool:
+        return self.group.share(self.stopwatch.seconds < part * TIME_SHARE * (time.monotonic() - self.began))
 
     def forget(self) -> None:
         """Drops the sums, because the weights no longer have these steps."""
