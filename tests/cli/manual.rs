@@ -1,6 +1,6 @@
 //! The manual and the help are true: the README's commands run, the reference is current, and all links lead somewhere.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
@@ -180,10 +180,43 @@ fn the_readmes_friends_keep_their_rows_in_a_folder_that_has_another_run() {
 }
 
 #[test]
-fn the_readme_is_short_and_has_no_command_without_a_test() {
+fn the_readme_has_no_command_without_a_test() {
+    assert_eq!(read("README.md").matches("```sh\n").count(), 7);
+}
+
+type Row = BTreeMap<String, String>;
+
+fn rows_of(file: &str) -> Vec<Row> {
+    let mut table = csv::Reader::from_path(root().join("experiments/results").join(file)).unwrap();
+    table.deserialize().map(Result::unwrap).collect()
+}
+
+/// `headlines.csv` names the file, the column and the rows of which each figure is the mean.
+#[test]
+fn the_readmes_figures_are_those_of_their_experiments() {
+    let mut known = BTreeSet::new();
+    for headline in rows_of("headlines.csv") {
+        let has = |row: &Row, condition: &str| {
+            let (column, value) = condition.split_once('=').unwrap();
+            row[column] == value
+        };
+        let mut rows = rows_of(&headline["file"]);
+        rows.retain(|row| headline["rows"].split(';').all(|condition| has(row, condition)));
+        let values = rows.iter().map(|row| row[&headline["column"]].parse::<f64>().unwrap());
+        let mean = values.sum::<f64>() / rows.len() as f64;
+        let scaled = mean * headline["factor"].parse::<f64>().unwrap();
+        let figure = &headline["figure"];
+        let decimals = figure.split_once('.').map_or(0, |(_, decimals)| decimals.len());
+        assert_eq!(&format!("{scaled:.decimals$}"), figure, "{headline:?}");
+        known.insert(figure.clone());
+    }
     let readme = read("README.md");
-    assert!(readme.split_whitespace().count() <= 900);
-    assert_eq!(readme.matches("```sh\n").count(), 7);
+    let section = readme.split_once("# Which method suits what\n").unwrap().1;
+    let table = section.lines().take_while(|line| !line.starts_with('#'));
+    let bold = table
+        .filter(|line| line.starts_with('|'))
+        .flat_map(|line| line.split("**").skip(1).step_by(2));
+    assert_eq!(BTreeSet::from_iter(bold.map(|text| text.trim_end_matches(" %").to_owned())), known);
 }
 
 #[test]

@@ -230,7 +230,7 @@ fn mistakes_on_the_command_line_end_with_2() {
     local(&["--timeout=-1"], &["--timeout", "positive"]);
     refused(here.path(), &["fly"], 2, &["fly", "--help"]);
     refused(here.path(), &["node", "--peer", "10.0.0.7"], 2, &["--peer", "10.0.0.7:4001"]);
-    refused(here.path(), &["join", "rumor1234"], 1, &["no whole ticket"]);
+    refused(here.path(), &["join", "rumor1234"], 1, &["invalid ticket"]);
     refused(here.path(), &["local", "--log", "rumormill=loud"], 2, &["--log", "loud"]);
 }
 

@@ -139,7 +139,7 @@ fn a_friend_says_for_whom_it_waits() {
     second.wait_for(&certified(2));
     first.signal("KILL");
     first.end();
-    let waits = second.wait_for("which decides alone");
+    let waits = second.wait_for("the only member that votes");
     assert!(waits.contains(name) && waits.contains("away for"), "{waits}");
     assert!(waits.contains("--stay"), "{waits}");
     let peer = address(&second);

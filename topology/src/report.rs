@@ -179,7 +179,11 @@ impl Report {
         let least = self.degree_counts.keys().next().unwrap_or(&0);
         let most = self.degree_counts.keys().next_back().unwrap_or(&0);
         let mean = 2.0 * edges as f64 / nodes as f64;
-        writeln!(f, "Neighbors      {least} to {most} a node, {mean:.2} on average")?;
+        if least == most {
+            writeln!(f, "Neighbors      {least} for each node")?;
+        } else {
+            writeln!(f, "Neighbors      {least} to {most} per node, {mean:.2} on average")?;
+        }
         match self.diameter {
             None => Ok(()),
             Some(Bounds { lower, upper }) if lower == upper => {
@@ -243,7 +247,7 @@ impl Report {
         writeln!(f, "chi_2          {}: how much the worst edge is needed", significant(chi_2))?;
         writeln!(f, "\nExchanges DADAO needs while every node computes one gradient:")?;
         let per_node = 2.0 * rate / self.names.len() as f64;
-        writeln!(f, "uniform rates  {rate:.3} in all, {per_node:.3} a node")?;
+        writeln!(f, "uniform rates  {rate:.3} in all, {per_node:.3} per node")?;
         match &self.optimal {
             None => writeln!(f, "optimal rates  not computed above {OPTIMAL_NODES_MAX} nodes")?,
             Some(optimal) => {
@@ -254,7 +258,7 @@ impl Report {
                     gain => format!("{gain:.2} times fewer"),
                 };
                 let per_node = 2.0 * best / self.names.len() as f64;
-                writeln!(f, "optimal rates  {best:.3} in all, {per_node:.3} a node: {gain}")?;
+                writeln!(f, "optimal rates  {best:.3} in all, {per_node:.3} per node: {gain}")?;
             }
         }
         if let Some(Acid { eta, alpha_tilde, .. }) = self.acid {

@@ -137,7 +137,9 @@ impl TicketLine {
         let text = text.trim().strip_prefix(PREFIX).filter(|text| text.len() < 2 * LEN_MAX);
         let bytes = text.and_then(|text| bs58::decode(text).with_check(None).into_vec().ok());
         let Some((version, content)) = bytes.as_deref().and_then(<[u8]>::split_first) else {
-            bail!("this is no whole ticket; copy the line that begins with '{PREFIX}' once more");
+            bail!(
+                "invalid ticket: it is incomplete or has a typo; copy the whole word that begins with '{PREFIX}' again"
+            );
         };
         if *version != VERSION {
             bail!("this ticket is of another version of rumormill; install the same one");
@@ -193,7 +195,7 @@ mod tests {
             &format!("{start}{other}{}", &end[1..]),
         ] {
             let error = TicketLine::parse(wrong).unwrap_err().to_string();
-            assert!(error.contains("no whole ticket"), "{error}");
+            assert!(error.contains("invalid ticket"), "{error}");
         }
     }
 }

@@ -106,7 +106,7 @@ pub fn last_line(farewells: &[Option<Farewell>], directory: Option<&Path>) -> Op
             format!("your script has ended with weights of its own; {last} the agreed ones")
         }
         Held::Alone => {
-            "your script has had its last training alone, so no run has that model".into()
+            "your script has trained its last model without the other members, so only the script has that model".into()
         }
     };
     Some(if first.has_others { line + "; it has also trained another model alone" } else { line })

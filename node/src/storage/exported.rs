@@ -58,7 +58,7 @@ impl Exported {
 
     pub(super) fn parse(bytes: &[u8]) -> Result<Exported> {
         let (_, header) = SafeTensors::read_metadata(bytes).context(
-            "is no whole model file; name a folder of --export, or one of `rumormill models`",
+            "is incomplete or not a model file; name a folder of --export, or one of `rumormill models`",
         )?;
         let tensors = SafeTensors::deserialize(bytes)?;
         let about = header.metadata().clone().unwrap_or_default();

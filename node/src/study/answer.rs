@@ -132,8 +132,9 @@ impl Answer {
             shards: runner.shards(variant).to_string(),
             ingredients: plan.ingredients(),
             grade: Grade::Unclear,
-            reason: "The study has not finished all its runs. The same command goes on with it."
-                .into(),
+            reason:
+                "The study has not finished all its runs. Run the same command again to resume it."
+                    .into(),
             fewest_liars: cases
                 .iter()
                 .filter(|judgment| judgment.grade == Grade::Fails)

@@ -92,8 +92,10 @@ fn rows(
     let (mut line, mut intervals) = (0, BTreeSet::new());
     for (path, bytes) in parts {
         let damaged = |error| match path.as_os_str().is_empty() {
-            true => format!("this is no whole Parquet file: {error}"),
-            false => format!("{} is no whole Parquet file: {error}", path.display()),
+            true => format!("this Parquet file is incomplete or invalid: {error}"),
+            false => {
+                format!("the Parquet file {} is incomplete or invalid: {error}", path.display())
+            }
         };
         let goes_on = guarded(|| {
             let reader =

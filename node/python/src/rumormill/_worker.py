@@ -20,7 +20,7 @@ def main() -> None:
         first, *values = line.split()
         seed, torch = int(first), sys.modules.get("torch")
         try:
-            # Both calls of a pair need the same luck.
+            # Both calls of a pair need the same random numbers.
             random.seed(seed)
             np.random.seed(seed)
             if torch:

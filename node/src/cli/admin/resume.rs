@@ -66,7 +66,10 @@ pub(crate) fn run(args: &ResumeArgs) -> Result<u8> {
     let is_child =
         arguments.windows(2).any(|pair| pair[1] == "-" && ["--", "--program"].contains(&&*pair[0]));
     ensure!(
-        !is_child && !arguments.iter().any(|word| word == "--program=-"),
+        !is_child
+            && !arguments
+                .iter()
+                .any(|word| ["--program=-", "--minimize=-"].contains(&word.as_str())),
         "a Python script has started this node, in {}; run that script again",
         from.display()
     );

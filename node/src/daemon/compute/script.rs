@@ -88,7 +88,7 @@ impl ScriptLink for Link {
                 info!("the run stands still, because {why}; your script trains on meanwhile");
             }
             News::StartsAlone => warn!(
-                "your script trains alone, because the run gives it no round; its steps count when the other members are back"
+                "your script trains alone, because the run does not start a round for it; its steps count when the other members are back"
             ),
             News::StartsAhead { steps, is_backup } => say!(
                 "note: your script goes on from {}, with {steps} steps that the run does not have yet",
@@ -126,7 +126,7 @@ impl ScriptLink for Link {
                 self.0.outgrown.get_or_init(|| problem);
             }
             News::NotDue => self.0.fail(
-                "your script sends a line that is not due; see program-protocols.md in the manual"
+                "your script has sent a line that the node does not expect now; see program-protocols.md in the manual"
                     .into(),
             ),
             News::Failed(error) => self.0.fail(format!(

@@ -73,7 +73,7 @@ impl Friends {
         let text = match (known, &lines[..]) {
             (Some(Friend { has_sent_lines: true, .. }), _) | (Some(_), []) => return None,
             (None, []) if exit_code.is_some() => format!(
-                "warning: {}. It may send its last lines. To mend the project, press Ctrl-C, change it, and run the same command again",
+                "warning: {}. It may send its last lines. To fix the project, press Ctrl-C, change it, and run the same command again",
                 line.sentence()
             ),
             (None, []) => line.sentence(),

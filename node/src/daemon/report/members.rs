@@ -124,7 +124,7 @@ pub(crate) fn deciding(protocol: &Protocol, names: &Names) -> String {
         )
     });
     format!(
-        "{all} decides alone which updates count, so the run waits while that one is away{}",
+        "{all} decides alone which updates count, so the run waits while that member is away{}",
         later.unwrap_or_default()
     )
 }

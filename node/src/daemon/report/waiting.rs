@@ -149,7 +149,9 @@ impl Inspector<'_> {
         };
         let names: Vec<String> = absent.iter().map(name).collect();
         let mut text = match (voters, missing == names.len()) {
-            (1, _) => format!("{}, which decides alone", names.join(", ")),
+            (1, _) => {
+                format!("{}, the only member that votes on which updates count", names.join(", "))
+            }
             (_, true) => names.join(" and "),
             (_, false) => format!("{missing} of these voters: {}", names.join(", ")),
         };

@@ -157,7 +157,7 @@ fn creator(
     inputs.take_commands(&args.settings.inputs);
     if args.with_data && !inputs.ignore_columns.is_empty() {
         say!(
-            "warning: --with-data sends whole files, also the columns of --ignore-columns; to keep these at home, take them out of the file"
+            "warning: --with-data sends whole files, also the columns of --ignore-columns; to keep these columns private, remove them from the file"
         );
     }
     plan.shares_data = args.with_data;

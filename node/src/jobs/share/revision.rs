@@ -43,8 +43,7 @@ pub(super) fn go_on(args: &ShareArgs, plan: &Launch) -> Result<()> {
         () if differences.is_empty() || !is_possible || is_in_background() => false,
         () => {
             say!("{}", differences.join("\n"));
-            let question =
-                "Go on with that from the present model? Your friends' tickets still count.";
+            let question = "Apply this change, and go on from the present model? Your friends' tickets stay valid.";
             // Without a terminal, this happens by itself only if nothing can be lost.
             confirm(question)?.unwrap_or_else(|| !path_in(&plan.directory).exists())
         }

@@ -85,7 +85,7 @@ pub(super) fn begin(
         write_base(path, &next, &old.state).map(drop)
     })?;
     say!(
-        "a new run goes on from the last model. Friends who wait follow it; others give the same command as before, or `rumormill resume`"
+        "a new run goes on from the last model. Friends who wait follow it; others run the same command as before"
     );
     Ok(())
 }
