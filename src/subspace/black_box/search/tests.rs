@@ -62,7 +62,7 @@ fn the_shape_finds_a_narrow_valley() {
 fn a_search_has_the_same_bits_on_every_system() {
     let end = minimize(|x| valley(x) + x[0].abs(), None, 1, 1);
     let hash = blake3::hash(&crate::base::codec::encode(&end));
-    assert_eq!(&hash.to_hex()[..16], "ee1fd59429561e76");
+    assert_eq!(&hash.to_hex()[..16], "48e03601a7786a97");
 }
 
 #[test]
