@@ -69,7 +69,7 @@ def main() -> None:
             if method == "cma":
                 x = with_cma(problem, calls, instance)
             else:
-                settings = {"evaluations": calls, "seed": instance, "workers": 1, "no_page": True} | flags
+                settings: dict[str, Any] = {"evaluations": calls, "seed": instance, "workers": 1, "no_page": True} | flags
                 x = rumormill.minimize(problem, problem.x0, sigma=SIGMA, **settings).x
             gaps.append(problem.gap(x))
             worse += gaps[-1] > problem.gap(problem.x0)
