@@ -122,8 +122,10 @@ fn homes_meet_without_the_bootstrap_node_and_a_failure_names_it() {
     // The creator has only the servers that it remembers, and the friend only the ticket's.
     let (creator, ticket) = share(&internet, "run", "");
     creator.wait_for("It works from most homes");
-    goes_on(&join(&internet, 2, "run", &ticket));
-    assert!(internet.path("user-2/rumormill/public-servers").exists());
+    let friend = join(&internet, 2, "run", &ticket);
+    goes_on(&friend);
+    let remembered = internet.path("user-2/rumormill/public-servers");
+    wait_until("the friend has found servers", || remembered.exists());
 
     internet.servers.clear();
     let ended = join(&internet, 3, "run", &ticket).end();
