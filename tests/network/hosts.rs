@@ -219,7 +219,7 @@ fn two_homes(network: &Network, ends_relay: bool) {
     let place = ["share", "--run", &run_file, "--data-dir", &a, "--relay", &at_relay];
     let mut first =
         network.start("a", &[&place[..], &size, &["--rounds", "160"], &common].concat());
-    first.wait_for("It works from every network");
+    first.wait_for("This ticket works from every network");
     let line = first.first_line();
     let ticket = line.strip_prefix("rumormill join ").expect("a command");
     let joined = Instant::now();

@@ -318,7 +318,7 @@ fn a_friend_joins_with_one_line_and_gets_the_data() {
     let args = [&place[..], &what, &size, &PACED].concat();
     let first = start("share", &folder.path().join("a"), &args);
     first.wait_for("Send this line to your friends");
-    first.wait_for("It works on");
+    first.wait_for("This ticket works on");
     let ticket = ticket_in(&first.first_line());
     let friend = folder.path().join("b");
     let second = start("join", &friend, &[&[&*ticket], &PACED[..]].concat());
@@ -338,7 +338,7 @@ fn a_friend_joins_with_one_line_and_gets_the_data() {
     let args =
         ["share", "--run", text(&run_file), "--timeout", "1", "--data-dir", text(&directory)];
     let again = run(&[&args[..], &["--members", "2"]].concat());
-    assert!(again.stderr.contains("so its run goes on"), "{again:#?}");
+    assert!(again.stderr.contains("so the run in that file is resumed"), "{again:#?}");
     let refused = run(&[&args[..], &["--model", "cnn"]].concat());
     assert!(refused.code == 1 && refused.stderr.contains("--model is cnn"), "{refused:#?}");
 }

@@ -58,7 +58,7 @@ fn four_homes_meet_through_public_relays_and_train_over_direct_links() {
     internet.network.rules("h3r", no_udp).unwrap();
     let (creator, ticket) =
         share(&internet, "run", &format!("--public-relays --members 4 {SHORT}"));
-    creator.wait_for("It works from most homes");
+    creator.wait_for("This ticket works from most homes");
     creator.wait_for("This run is by invitation");
     let began = Instant::now();
     let mut nodes = Vec::from_iter((2..=4).map(|home| join(&internet, home, "run", &ticket)));
@@ -114,14 +114,14 @@ fn a_ticket_and_its_run_outlast_the_relays_and_the_addresses() {
 fn homes_meet_without_the_bootstrap_node_and_a_failure_names_it() {
     let mut internet = Internet::new("g", 5, &[KEEPS, CHANGES, KEEPS]);
     let (creator, _) = share(&internet, "run", &format!("--public-relays {LONG}"));
-    creator.wait_for("It works from most homes");
+    creator.wait_for("This ticket works from most homes");
     creator.signal("INT");
     creator.end();
     internet.servers.remove(0);
 
     // The creator has only the servers that it remembers, and the friend only the ticket's.
     let (creator, ticket) = share(&internet, "run", "");
-    creator.wait_for("It works from most homes");
+    creator.wait_for("This ticket works from most homes");
     let friend = join(&internet, 2, "run", &ticket);
     goes_on(&friend);
     let remembered = internet.path("user-2/rumormill/public-servers");

@@ -106,7 +106,7 @@ fn a_run_by_invitation_gives_strangers_nothing_and_its_members_find_each_other()
     );
     let ticket = creator.first_line().trim().strip_prefix("rumormill join ").unwrap().to_owned();
     creator.wait_for("nodes without the ticket learn nothing");
-    assert!(creator.said("only once four members train"), "{}", creator.log());
+    assert!(creator.said("needs at least four training members"), "{}", creator.log());
 
     let peer = address(&creator);
     let refused = start("join", &path("stranger"), &[&peer]).end();

@@ -176,7 +176,7 @@ def test_members_get_one_hash_seed_and_an_unseeded_split_is_named(monkeypatch):
 def test_the_users_hash_seed_stays_and_the_flag_forces_the_rule():
     parts = command(before="print(os.environ['PYTHONHASHSEED'])", each="time.sleep(0.03)")
     out, err = end(start("local --no-page --nodes 1 --orthogonalize", *parts, PYTHONHASHSEED="7"))
-    assert out.split() == ["7"] and "as you have asked" in err and "through its rows" not in err
+    assert out.split() == ["7"] and "because --orthogonalize is set" in err and "through its rows" not in err
 
 
 def test_a_private_script_shares_no_loss_no_hash_and_no_seed(local):
@@ -207,7 +207,8 @@ def test_a_run_states_facts_and_no_estimate():
         err = end(maker)[1]
     finally:
         maker.kill()
-    assert re.search(r"steps that count: Anna \d+ %, Ben \d+ %.* last held-out loss \d", err) and "estimate" not in err
+    assert re.search(r"share of all accepted steps: Anna \d+ %, Ben \d+ %.* last held-out loss \d", err)
+    assert "estimate" not in err
 
 
 @pytest.mark.slow

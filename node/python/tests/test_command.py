@@ -159,7 +159,7 @@ def test_a_friend_with_a_wrong_learning_rate_is_left_out_and_both_are_told():
         out, _ = end(maker)
     finally:
         maker.kill()
-    reason = "its steps are many times as long as the others'"
+    reason = "its updates have a far larger norm than the others'"
     told = Path("a.log").read_text()
     assert f"is left out since round 1: {reason}" in told and "this is you" not in told
     assert "this is you" in friend and "Likely causes: another learning rate" in friend

@@ -176,7 +176,8 @@ def drawn(rows, steps=200):
 
 def test_without_a_length_the_rule_lasts_for_some_passes_and_says_when_it_starts_and_stops(ample_time, capsys):
     assert steps_with_the_rule(drawn(50_000)) == [13, 200]
-    assert re.fullmatch(r"note: .* are orthogonalized .* while its rows are fresh.*\n", capsys.readouterr().err)
+    err = capsys.readouterr().err
+    assert re.fullmatch(r"note: .* are orthogonalized .* unless it sees its data more than twice.*\n", err)
     first, last = steps_with_the_rule(drawn(640))
     assert first == 13 and 45 <= last <= 100
     assert "no longer orthogonalized, because it goes through its rows" in capsys.readouterr().err
@@ -236,7 +237,7 @@ def test_a_script_that_goes_on_from_many_steps_watches_its_rows_first(ample_time
 def test_rows_that_cannot_be_seen_leave_the_optimizer_alone(ample_time, capsys):
     model = nn.Sequential(OrderedDict(_orig_mod=nn.Sequential(nn.Linear(48, 32), nn.Linear(32, 2))))
     assert steps_with_the_rule(drawn(50_000, 20), model) == []
-    assert "its rows cannot be seen" in capsys.readouterr().err
+    assert "cannot tell how often the script repeats its data" in capsys.readouterr().err
 
 
 # The inputs' scales differ a hundredfold, so SGD learns the small ones slowly.
@@ -281,7 +282,7 @@ def test_a_run_says_so_and_the_ranks_of_a_group_keep_equal_weights():
     torchrun = sys.executable, "-m", "torch.distributed.run", "--standalone", "--nproc-per-node=2"
     line = "local --no-page --local-steps 4 --nodes 1 --max-steps 500"
     out, err = end(start(line, *torchrun, written(SCRIPT), "0", "."))
-    assert "while its rows are fresh" in err
+    assert "unless it sees its data more than twice" in err
     assert are_equal(torch.load("0.pt"), torch.load("1.pt"))
     # Plain SGD ends at about 9.6.
     usually(last_loss(out) < 9)

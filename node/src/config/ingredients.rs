@@ -34,7 +34,7 @@ pub(crate) fn ingredients(
 ) -> String {
     let probing = gradients.iter().filter(|gradient| **gradient == Gradient::Probe).count();
     let gradients = match gradients.len() - probing {
-        _ if manifest.has_scripts() => "those of each member's script".into(),
+        _ if manifest.has_scripts() => "computed by each member's script".into(),
         _ if manifest.is_black_box() => "SPSA, from pairs of calls".into(),
         0 => "SPSA, from forward passes only".into(),
         _ if probing == 0 => "backward passes".into(),
@@ -54,7 +54,7 @@ pub(crate) fn ingredients(
         _ if by.is_empty() || manifest.faulty == Some(0) => "none against liars".into(),
         Some(..4) => "none against liars, which takes four members".into(),
         Some(_) => by,
-        None => format!("{by}, from four members on"),
+        None => format!("{by}, if the run has at least four members"),
     };
     format!("gradients: {gradients}; gossip: Poisson clocks with {rates}; defense: {defense}")
 }

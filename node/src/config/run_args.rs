@@ -47,7 +47,7 @@ pub struct RunArgs {
     /// Whether members may lie, so that the defaults defend the run.
     #[arg(skip)]
     pub is_defended: bool,
-    /// Distribution of the training rows: `public` (every node has all), `own` (each member brings a file, and keeps it), or parts of one file that all have: `iid` (equal random ones), `dirichlet:ALPHA`
+    /// Distribution of the training rows: `public` (every node has all), `own` (each member brings a file, which stays on its machine), or parts of one file that all have: `iid` (equal random ones), `dirichlet:ALPHA`
     /// (parts in which the classes differ; more so for a small ALPHA)
     #[arg(long, default_value = "public")]
     pub shards: Shards,

@@ -105,18 +105,18 @@ pub(crate) fn how_to_train_on(run: &Manifest, is_creator: bool) -> Option<String
         return None;
     }
     let Some(share) = share else {
-        return words
-            .contains(&"join".into())
-            .then(|| "if the run's creator trains on, the same command joins again".into());
+        return words.contains(&"join".into()).then(|| {
+            "if the run's creator trains the model further, the same command joins again".into()
+        });
     };
     if words.ends_with(&["-".into()])
         || words.iter().any(|word| ["--program=-", "--minimize=-"].contains(&&**word))
     {
-        return Some("to train on from this model with the same friends, make the same call with train_on=True".into());
+        return Some("to train this model further with the same friends, make the same call with train_on=True".into());
     }
     if !words[..own].contains(&TRAIN_ON.into()) {
         words.insert(share + 1, TRAIN_ON.into());
     }
     let line = crate::system::join(&words[1..])?;
-    Some(format!("to train on from this model with the same friends: rumormill {line}"))
+    Some(format!("to train this model further with the same friends: rumormill {line}"))
 }

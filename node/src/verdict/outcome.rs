@@ -138,7 +138,7 @@ impl Outcome {
     fn fate(&self, own: &Treatment) -> Option<String> {
         let left_out = own.left_out_by_round.map(|first| {
             format!(
-                "left out in {} of {} rounds (first by round {first})",
+                "left out in {} of {} rounds (starting no later than round {first})",
                 own.rounds_left_out, self.rounds
             )
         });

@@ -157,9 +157,9 @@ class Orthogonalizer:
             self.close()
             self.state = "are not orthogonalized: the model has no wide hidden layer that could gain"
         elif self.rows and not self.group.share(self.rows.is_seen()):
-            self.stop("its rows cannot be seen, so they may not be fresh", can_be_forced=True)
+            self.stop("rumormill cannot tell how often the script repeats its data", can_be_forced=True)
         elif self.make_sums():
-            until = "as you have asked" if self.is_forced else "while its rows are fresh"
+            until = "because --orthogonalize is set" if self.is_forced else "unless it sees its data more than twice"
             self.tell(f"are orthogonalized as in Muon, {until}; --no-orthogonalize switches that off for a new run")
 
     def after_step(self) -> None:

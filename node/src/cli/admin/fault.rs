@@ -8,7 +8,7 @@ use crate::cli::which_run::existing_directory;
 use crate::console::usage;
 use crate::daemon::report::api::Request;
 
-/// Change how a running node of a lab run behaves.
+/// Change how a running node behaves, in a run created with `init --lab`.
 #[derive(Clone, Debug, clap::Args)]
 pub(crate) struct FaultArgs {
     #[command(subcommand)]

@@ -6,7 +6,7 @@ use crate::cli::which_run::existing_directory;
 use crate::daemon::report::api::Request;
 use crate::daemon::report::control;
 
-/// Give up a running node's vote for good, and stop the node. Use it to move to another machine: join the run there first.
+/// Stop a running node, and permanently give up its vote on which updates count. Use it to move to another machine: join the run there first.
 #[derive(Clone, Debug, clap::Args)]
 pub(crate) struct LeaveArgs {
     /// Member that gets the vote: its name as `rumormill peers` shows it, or the end of it (default: with one or two voters, the

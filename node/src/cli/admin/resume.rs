@@ -13,7 +13,7 @@ use crate::member::save::has_ended;
 use crate::storage::file::newest;
 use crate::storage::running;
 
-/// Go on with a stopped run, also after a reboot. It needs no ticket
+/// Restart a stopped node in the same run, also after a reboot. It needs no ticket
 #[derive(Clone, Debug, clap::Args)]
 pub(crate) struct ResumeArgs {
     /// Its data directory as `rumormill list` shows it, or the beginning of its name [default: the only run that is not finished]

@@ -18,7 +18,7 @@ use crate::storage::running;
 
 const STOP_WAIT: Duration = Duration::from_secs(300);
 
-/// Stop a running node, as Ctrl-C does. It keeps its vote, and the same command goes on later
+/// Stop a running node, as Ctrl-C does. It keeps its vote on which updates count. To resume it, repeat the command that started it
 #[derive(Clone, Debug, clap::Args)]
 pub(crate) struct StopArgs {
     /// The node's data directory (default: that of the only running node)

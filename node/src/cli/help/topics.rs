@@ -102,7 +102,11 @@ const MODELS: &[Topic] = &[
 const MONITORING: &[Topic] = &[
     topic("status", "Show a node's progress, neighbors and voters", &["--data-dir a"]),
     topic("watch", "Show a node's curves and members in the terminal", &["a"]),
-    topic("peers", "Show each member's steps, weight and trust", &["--data-dir a"]),
+    topic(
+        "peers",
+        "Show each member's steps, influence and agreement with the others",
+        &["--data-dir a"],
+    ),
     topic("list", "List your runs, running or stopped", &[""]),
     topic(
         "doctor",
@@ -114,10 +118,10 @@ const MONITORING: &[Topic] = &[
 
 const NODES: &[Topic] = &[
     topic("start", "Run a node in the background", &["join TICKET"]),
-    topic("stop", "Stop a running node; it keeps its vote", &["--all"]),
-    topic("resume", "Go on with a stopped run", &[""]),
+    topic("stop", "Stop a node for now; it keeps its vote on which updates count", &["--all"]),
+    topic("resume", "Restart a stopped node in the same run", &[""]),
     #[cfg(unix)]
-    topic("service", "Start a node with the machine", &["install join TICKET"]),
+    topic("service", "Start a node automatically at boot", &["install join TICKET"]),
     topic("checkpoint", "Save a checkpoint of a node's model", &["--data-dir a"]),
     topic("continue", "Begin a new run from an old one's last model", &["--data-dir a"]),
     topic("id", "Print a node's identity", &["--data-dir a"]),
@@ -127,8 +131,12 @@ const MEMBERS: &[Topic] = &[
     topic("invite", "Print a ticket for new members", &["--uses 3 --expires 7d"]),
     topic("withdraw", "Withdraw tickets of your run", &["TICKET"]),
     topic("remove", "Remove a member from your run", &["LQ5QbHogM3Zv"]),
-    topic("leave", "Give up a node's vote for good, and stop it", &["--data-dir a"]),
-    topic("fault", "Make a node of a lab run Byzantine", &["set sign-flip --data-dir a"]),
+    topic("leave", "Stop a node, and permanently give up its vote on updates", &["--data-dir a"]),
+    topic(
+        "fault",
+        "Make a node Byzantine, in a run created with `init --lab`",
+        &["set sign-flip --data-dir a"],
+    ),
 ];
 
 const TOOLS: &[Topic] = &[
@@ -149,24 +157,24 @@ pub(super) const USUAL_FLAGS: &[(&str, &str)] = &[
     ("data", "A table, texts or images"),
     ("data-dir", "Folder of the node's key and history"),
     ("export", "Write the model into this new folder"),
-    ("faulty", "Byzantine nodes, such as 2:sign-flip"),
+    ("faulty", "Byzantine nodes as COUNT:ATTACK, such as 2:sign-flip"),
     ("ignore-columns", "Columns to leave out"),
     ("label-column", "Column of the labels [default: the last]"),
     ("listen", "Address to listen on, such as 0.0.0.0:4001"),
     ("member-name", "Name by which the others see you"),
     ("members", "Number of nodes with which the run starts"),
-    ("method", "sparse, subspace or spsa [default: by the model]"),
-    ("model", "mlp:H, softmax, cnn, … [default: by the data]"),
+    ("method", "sparse, subspace or spsa [default: automatic]"),
+    ("model", "mlp:WIDTH, softmax, cnn, … [default: automatic]"),
     ("nodes", "Number of nodes [default: 8; 2 for a script]"),
     ("peer", "HOST:PORT of another node"),
     ("relay", "A relay, for nodes behind routers"),
-    ("rounds", "Steps per node"),
+    ("rounds", "Training steps per node"),
     ("seeds", "Number of seeds [default: 3]"),
     ("script", "Your training command, such as python train.py"),
-    ("shards", "own: each member has a file, and keeps it"),
+    ("shards", "With `own`, each member uses its own local file"),
     ("task", "regression, classify, causal or chat"),
-    ("public-relays", "Meet friends in other homes through IPFS"),
-    ("ticket", "Without one, list the runs of this network"),
+    ("public-relays", "Connect to friends through public IPFS relays"),
+    ("ticket", "The run to join; omit it to list the runs on your LAN"),
     ("topology", "Graph from a file, such as petgraph's JSON"),
     ("ui", "Show the run in the terminal"),
     ("up-limit", "Upload limit, such as 2Mbit/s"),
@@ -209,10 +217,11 @@ pub(super) const EXIT_CODES: &str = "Exit codes:
   0  success
   1  failure
   2  wrong usage
-  3  honest nodes disagree, or the end was not certified
+  3  honest nodes disagree, or the voting members did not confirm the end of the run
   4  no peer could be reached
   5  a local run or a study was stopped before its end
-  6  training has failed: the model is worse than its base model, or far from what trials reached.
+  6  training has failed: the model is worse than the initial model, or scores far below
+     what cross-validation reached before the run.
      With `study --check`: the defense does not hold";
 
 pub(super) fn topics() -> impl Iterator<Item = &'static Topic> {

@@ -53,14 +53,17 @@ impl fmt::Display for Defense {
             _ if by.is_empty() => {
                 f.write_str("takes the plain mean of all updates, so no member may lie")
             }
-            0 => f.write_str("withstands a lying member only once four members train"),
+            0 => f.write_str("needs at least four training members to withstand a lying one"),
             1 => write!(f, "withstands 1 lying member, by {by}"),
             _ => write!(f, "withstands {updates} lying members, by {by}"),
         }?;
         match votes {
             _ if votes >= updates => Ok(()),
-            0 => f.write_str("; of those that decide, none may lie"),
-            _ => write!(f, "; of those that decide, {votes} may lie"),
+            0 => {
+                f.write_str("; it tolerates no dishonest voter, because it has fewer than 4 voters")
+            }
+            1 => f.write_str("; it tolerates only 1 dishonest voter"),
+            _ => write!(f, "; it tolerates only {votes} dishonest voters"),
         }
     }
 }
@@ -84,10 +87,12 @@ mod tests {
             ..Manifest::template()
         };
         let text = |run: &Manifest, voters, working| Defense::new(run, voters, working).to_string();
-        assert!(text(&run, 1, 2).ends_with("a lying member only once four members train"));
+        assert!(
+            text(&run, 1, 2).ends_with("at least four training members to withstand a lying one")
+        );
         assert_eq!(
             text(&run, 4, 7),
-            "withstands 2 lying members, by MoNNA and audits; of those that decide, 1 may lie"
+            "withstands 2 lying members, by MoNNA and audits; it tolerates only 1 dishonest voter"
         );
         let blind = Manifest {
             subspace: Subspace { redundancy: 1, audit_permille: 0, ..run.subspace },

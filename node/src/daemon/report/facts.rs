@@ -33,9 +33,10 @@ impl Facts {
         let share = |(name, steps): &(String, u64)| {
             format!("{name} {:.0} %", 100.0 * *steps as f64 / all as f64)
         };
-        let mut text = format!("steps that count: {}", listed(self.steps.iter().map(share)));
+        let mut text =
+            format!("share of all accepted steps: {}", listed(self.steps.iter().map(share)));
         if let Some(load) = self.load {
-            text += &format!("; load on the links {load:.2}");
+            text += &format!("; communication load {load:.2}");
         }
         if let Some(loss) = self.held_out {
             text += &format!("; your script's last held-out loss {loss:.4}");

@@ -35,7 +35,7 @@ pub struct FindingLine {
 fn reason(finding: Finding) -> &'static str {
     match finding {
         Finding::Empty => "its steps change nothing, or lead to numbers that cannot be sent",
-        Finding::Long => "its steps are many times as long as the others'",
+        Finding::Long => "its updates have a far larger norm than the others'",
         Finding::Distrusted => {
             "its updates agree with the others' far less than these agree with each other"
         }

@@ -113,7 +113,7 @@ pub(crate) fn deciding(protocol: &Protocol, names: &Names) -> String {
     );
     if let count @ 2.. = voters.len() {
         return format!(
-            "{all} decide together which updates count; the run goes on while {} of them are there",
+            "{all} decide together which updates count; the run needs at least {} of these voters online",
             quorum(count, manifest.faulty_of(count))
         );
     }

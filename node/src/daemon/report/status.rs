@@ -193,7 +193,7 @@ impl Reports {
     /// Tells the user that a node has asked for the run, if it is the first one and the run waits for it.
     pub(crate) fn note_visitor(&mut self, protocol: &Protocol) {
         if !protocol.is_started() && !std::mem::replace(&mut self.has_visitor, true) {
-            info!("a node has asked for this run, so the network works");
+            info!("another node has requested this run's settings, so the network works");
         }
     }
 

@@ -97,7 +97,12 @@ impl StepCount {
 impl std::fmt::Display for StepCount {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         let all = self.all.map(|all| format!(" of {all}")).unwrap_or_default();
-        write!(f, "step {}{all}, {:.0} % of the time waiting", self.done, 100.0 * self.waiting)
+        write!(
+            f,
+            "step {}{all}, {:.0} % of the time spent waiting",
+            self.done,
+            100.0 * self.waiting
+        )
     }
 }
 

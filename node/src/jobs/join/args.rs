@@ -13,7 +13,7 @@ use crate::member::options::Options;
 use crate::member::project::HASH_DIGITS;
 
 /// Take part in a run: with the ticket that `rumormill share` or `invite` prints, or with a node's address. Without
-/// both, list the runs of the local network
+/// either, list the runs of the local network
 #[derive(Clone, Debug, clap::Args)]
 #[command(mut_args = hide_settings)]
 pub(crate) struct JoinArgs {

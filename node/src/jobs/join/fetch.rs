@@ -100,7 +100,7 @@ pub(super) fn fetch(
     Ok(plan)
 }
 
-/// The node in the run in which the creator trains on, if the inviting node has such a one. Otherwise, this is the same node.
+/// The node in the run in which the creator trains the model further, if the inviting node has such a one. Otherwise, this is the same node.
 pub(super) fn newest(plan: Launch, destination: &Destination) -> Result<Launch> {
     let Launch { file: RunFile { run, node, .. }, directory, .. } = &plan;
     // Any other node follows when it meets the new run. One with a script would have to be started again for that.
@@ -116,7 +116,7 @@ pub(super) fn newest(plan: Launch, destination: &Destination) -> Result<Launch> 
         Ok(Response::Manifest(next)) if next.check().is_ok() && next.is_next_of(run) => next,
         _ => return Ok(plan),
     };
-    say!("the run's creator trains on, and this node follows");
+    say!("the run's creator trains the model further, and this node follows");
     let _lock = DirectoryLock::acquire(directory)?;
     visit.patience = patience;
     follow(directory, node.clone(), &next, |path| match write_own_base(directory, &next, path) {

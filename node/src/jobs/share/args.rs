@@ -39,7 +39,7 @@ pub(crate) struct ShareArgs {
     /// With --with-code: also send this file or folder, such as data that git ignores; may be given several times
     #[arg(long, value_name = "PATH", requires = "with_code")]
     pub include: Vec<PathBuf>,
-    /// Meet friends in other homes through relays of the public IPFS network. Strangers there learn this machine's addresses and its
+    /// Connect to friends on other networks through relays of the public IPFS network. Strangers there learn this machine's addresses and its
     /// peer id. The data directory keeps the choice; =false takes it back
     #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true", hide_possible_values = true, conflicts_with = "only_peers")]
     pub public_relays: Option<bool>,

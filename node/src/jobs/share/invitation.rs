@@ -32,7 +32,7 @@ pub(super) struct Invitation {
     pub(super) has_relay: bool,
     /// What nodes without a ticket can get.
     exposed: String,
-    /// What friends add to the line.
+    /// A sentence that says what friends add to the line.
     addition: Option<String>,
 }
 
@@ -50,12 +50,13 @@ impl Invitation {
         let inputs = &args.settings.inputs;
         let addition = match crate::system::join(&inputs.script).unwrap_or_default() {
             _ if args.settings.has_own_files() => Some(format!(
-                "their own file to it: --data FILE{}",
+                "Each friend appends their own data file to that line: --data FILE{}",
                 if inputs.weights.is_some() { " --weights PATH" } else { "" }
             )),
             _ if inputs.is_from_python() => None,
-            script => (!["", "-"].contains(&script.as_str()))
-                .then(|| format!("their own script to it, such as: -- {script}")),
+            script => (!["", "-"].contains(&script.as_str())).then(|| {
+                format!("Each friend appends -- and a training command, such as: -- {script}")
+            }),
         };
         Ok(Invitation { run, secret, has_relay: false, exposed, addition })
     }
@@ -64,7 +65,7 @@ impl Invitation {
     pub(super) fn offer(&mut self, code: Option<&str>) {
         if let Some(hash) = code {
             self.addition = Some(format!(
-                "nothing to it, and are asked before your code runs. Without a terminal, they add --trust {}",
+                "Friends run that line as it is, and are asked before your code runs. Without a terminal, they add --trust {}",
                 &hash[..HASH_DIGITS]
             ));
         }
@@ -101,7 +102,7 @@ async fn tell(mut handle: Handle, invitation: Invitation) -> Result<()> {
     let line = command(&run, &addresses, secret)?;
     say!("\nSend this line to your friends:\n");
     crate::console::print(&line)?;
-    addition.iter().for_each(|addition| say!("\nThey add {addition}"));
+    addition.iter().for_each(|addition| say!("\n{addition}"));
     say!("\n{}\n", where_it_works(&addresses, has_relay));
     if let Some(status_report) = handle.status_report().await {
         if let Some((_, founders @ 3..)) = status_report.gathering {
@@ -120,7 +121,7 @@ fn where_it_works(addresses: &[Multiaddr], has_relay: bool) -> String {
     let has = |kind: Reach| addresses.iter().any(|address| reach(address) == kind);
     match () {
         () if has_public_relays(addresses) && has(Reach::Relayed) => format!(
-            "It works from most homes, through relays of the public IPFS network, and also after this machine's address has changed. \
+            "This ticket works from most homes, through relays of the public IPFS network, and also after this machine's address has changed. \
              {STRANGERS_LEARN}"
         ),
         () if has_public_relays(addresses) => format!(
@@ -129,21 +130,22 @@ fn where_it_works(addresses: &[Multiaddr], has_relay: bool) -> String {
             public_starts().map_or_else(|error| error.to_string(), |starts| starts.silence())
         ),
         () if has(Reach::Relayed) || (!has_relay && addresses.iter().any(is_for_all)) => {
-            "It works from every network, unless a firewall blocks this machine's port.".into()
+            "This ticket works from every network, unless a firewall blocks this machine's port.".into()
         }
         () if has_relay => {
-            "It works on this network only, because the relay does not answer: see `rumormill doctor --relay ADDRESS`.".into()
+            "This ticket works on this network only, because the relay does not answer: see `rumormill doctor --relay ADDRESS`.".into()
         }
         () if has(Reach::Vpn) => format!(
-            "It works on this network, and from everywhere for friends in this machine's VPN. For others, {OTHERS}."
+            "This ticket works on this network, and from everywhere for friends in this machine's VPN. For others, {OTHERS}."
         ),
         () if has(Reach::Public) => format!(
-            "It works on this network, and for friends with IPv6 if no firewall is in between. For others, {OTHERS}."
+            "This ticket works on this network, and for friends with IPv6 if no firewall is in between. For others, {OTHERS}."
         ),
         () if has(Reach::Private) => {
-            format!("It works on this network only. For friends elsewhere, {OTHERS}.")
+            format!("This ticket works on this network only. For friends elsewhere, {OTHERS}.")
         }
-        () => "It works on this machine only, because its node has no address in a network.".into(),
+        () => "This ticket works on this machine only, because your node has no network address. For friends on other machines, \
+               connect to a network and run `share` again. If you set --listen, use an address such as 0.0.0.0:4001.".into(),
     }
 }
 
@@ -154,8 +156,8 @@ pub(super) fn exposure(is_private: bool, with_data: bool) -> String {
             .into();
     }
     format!(
-        "Anybody who reaches a member can download {}the model, all gradients, and the names of columns and members; a new run \
-         with --admission invited prevents that.",
+        "This run is open: anybody who can connect to a member needs no ticket to download {}the model, all gradients, \
+         and the names of columns and members. To prevent that, create a new run with --admission invited.",
         if with_data { "your files, " } else { "" }
     )
 }

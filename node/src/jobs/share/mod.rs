@@ -207,7 +207,7 @@ fn checked_run_file(args: &ShareArgs) -> Result<RunFile> {
 pub(crate) fn existing(args: &ShareArgs) -> Result<RunFile> {
     let file = checked_run_file(args)?;
     if !args.train_on && !newest(args).is_ok_and(|plan| revision::is_fresh(&plan)) {
-        say!("{} exists, so its run goes on", args.run.display());
+        say!("{} exists, so the run in that file is resumed", args.run.display());
     }
     Ok(file)
 }

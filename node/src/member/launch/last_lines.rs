@@ -35,7 +35,7 @@ pub(super) fn finish(
     } else if let Some(steps) = status.steps {
         // Stdout is the script's.
         say!(
-            "the run is at {steps}; `{}` writes its model, {:.16}",
+            "the run is at {steps}; `{}` writes its model (hash {:.16})",
             command_for("export", directory),
             line.state_hash.as_deref().unwrap_or_default()
         );

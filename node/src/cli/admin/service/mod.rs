@@ -18,7 +18,7 @@ use crate::storage::file::write_atomically;
 use job::ServiceJob;
 use manager::Service;
 
-/// Let systemd or launchd start a node with the machine, and again after a failure
+/// Let systemd or launchd start a node at boot, and again after a failure
 #[derive(Clone, Debug, clap::Args)]
 pub(crate) struct ServiceArgs {
     #[command(subcommand)]
