@@ -111,6 +111,8 @@ pub struct Config {
     /// When gradient events happen.
     #[default(GradientClock::Auto)]
     pub clock: GradientClock,
+    /// What the caller lets this node send, if that is limited. Rounds are planned for it.
+    pub up_limit_bytes_per_s: Option<f64>,
     /// How often edges exchange.
     #[default(EdgeRate::PerRound(4.0))]
     pub edge_rate: EdgeRate,

@@ -52,6 +52,13 @@ impl Protocol {
                     Err(offence) => self.offend(from, offence, out),
                 }
             }
+            Ok(Frame::Direct { .. }) if self.run.rules.shape.direct_neighbors_max == 0 => {
+                self.offend(from, Offence::Undecodable("this run gossips all news".into()), out);
+            }
+            Ok(Frame::Direct { height }) => {
+                self.blobs.note_direct(&self.deciding, from, height, out);
+                self.neighbors.note_direct(&self.run, &self.deciding, from, height, out);
+            }
             Ok(Frame::Exchange(mut exchange)) => {
                 let segments = std::mem::take(&mut exchange.segments);
                 let segments = segments.into_iter().map(Statement::Delta);
@@ -257,6 +264,7 @@ impl Protocol {
             Taken::Held { len, records, is_equivocation } => {
                 if records > 0 && self.run.rules.shape.has_long_rounds {
                     self.neighbors.note_records();
+                    self.neighbors.note_author(&self.run, &self.deciding, origin, now);
                 }
 
                 self.neighbors.note_held(from, height, origin, members, len);

@@ -41,6 +41,12 @@ pub enum Frame {
     Exchange(Exchange),
     /// News or a piece of a large record. Only runs of the sparse method have these.
     Transfer(Transfer),
+    /// The sender has a link to every member, so it wants votes and small records from their
+    /// authors. Only runs with `sparse.fit.direct_neighbors_max` have these.
+    Direct {
+        /// The sender's lowest open height. `None` if it has lost such a link, and needs gossip.
+        height: Option<u64>,
+    },
 }
 
 /// What neighbors tell each other about blobs.
@@ -52,8 +58,10 @@ pub enum Transfer {
     Ask(Vec<BlobId>),
     /// The sender asks for these pieces.
     Want(Vec<(BlobId, Vec<u32>)>),
-    /// A piece that was asked for.
+    /// A piece that was asked for, or pushed.
     Piece(Piece),
+    /// All pieces of this small blob follow, because the receiver has sent [`Frame::Direct`].
+    Push(BlobId),
 }
 
 /// How a run has started. This tells apart two starts with the same manifest.

@@ -190,6 +190,7 @@ impl Protocol {
             Input::Leave(to) => {
                 self.tell(Notice::Input(Input::StopMeasuring), now, out);
                 self.deciding.requests.leave(to);
+                self.neighbors.gossip_anyway(now);
             }
         }
         self.step(now, out);
@@ -242,6 +243,7 @@ impl Protocol {
             for peer in self.neighbors.greeted().map(|(peer, _)| *peer).collect::<Vec<NodeId>>() {
                 self.send_exchange(peer, Stage::Close, now, out);
             }
+            self.blobs.push_own(&self.run, &self.deciding, out);
             self.agree(now, out);
         }
     }
@@ -278,6 +280,7 @@ impl Protocol {
             self.tell(Notice::Records, now, out);
             self.agree(now, out);
             self.work(now, out);
+            self.neighbors.ask_for_direct_news(&self.run, &self.deciding, out);
             self.blobs.step(&self.run, &self.deciding, now, out);
         }
         self.fire_edges(now, out);

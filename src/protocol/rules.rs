@@ -79,6 +79,8 @@ pub(super) struct Shape {
     pub(super) has_long_rounds: bool,
     /// Whether members wait while a height is decided. Then votes are passed on at once.
     pub(super) waits_for_decisions: bool,
+    /// A node with up to this number of neighbors may ask for news directly from their authors.
+    pub(super) direct_neighbors_max: usize,
 }
 
 /// The manifest of a run, and what the signatures in it name.

@@ -444,6 +444,8 @@ fn passes(assignment: &Assignment, manifest: &Manifest) -> u64 {
 }
 
 #[cfg(test)]
+mod direct;
+#[cfg(test)]
 mod released;
 #[cfg(test)]
 mod tests;

@@ -20,6 +20,7 @@ use rumormill::fault::FaultKind;
 use rumormill::fault::wire::ProtocolAttack;
 use rumormill::protocol::Config;
 use rumormill::run::manifest::{DataMode, Manifest, Subspace};
+use rumormill::sparse::fit::Fit;
 use rumormill::sparse::settings::Sparse;
 use rumormill::subspace::projected_gradient::Gradient;
 
@@ -372,7 +373,7 @@ fn some_graph(n: usize, rng: &mut KeyedRng) -> Vec<(usize, usize)> {
 fn network(
     n: usize,
     manifest: Manifest,
-    edges: Vec<(usize, usize)>,
+    mut edges: Vec<(usize, usize)>,
     link: LinkModel,
     seed: u64,
     rng: &mut KeyedRng,
@@ -395,7 +396,14 @@ fn network(
         let steps = 2 * manifest.heights() * u64::from(local_steps);
         let sparse =
             Sparse::new(trainer.tensors.clone(), steps, false).fixed(Some(local_steps), group);
+        // In half of the runs, members that hear all others get their news directly. In half of
+        // these, all do.
+        let direct_neighbors_max = if manifest.seed % 4 < 2 { 16 } else { 0 };
+        if manifest.seed.is_multiple_of(4) {
+            edges = edges_of_first(n, n);
+        }
         manifest.with_sparse(Sparse {
+            fit: Fit { direct_neighbors_max, ..sparse.fit },
             local_steps_max: local_steps * [1, 4][rng.index(2) as usize],
             overlap: !seed.is_multiple_of(4),
             ..sparse

@@ -60,11 +60,11 @@ fit! {
     ahead_rounds: f64 = 3.0, 0.0..=1000.0;
     /// With overlap, a script's fragment is sent again after as few as this number of steps. With 0, that is `local_steps`.
     period_min: u16 = 0, 0.0..=1024.0;
-    /// With overlap, this number of steps is added to the time of an exchange, because a member notices its result only after a step.
-    /// A round goes on until then anyway, but a plan that is too long leaves the links idle.
-    delay_allowance: f64 = 0.5, 0.0..=16.0;
     /// A script's record looks ahead by at most this multiple of the cosine between its successive pseudo-gradients.
     lookahead: f64 = 0.0, 0.0..=4.0;
+    /// A node with a link to every member, and with up to this number of neighbors, gets votes and
+    /// small records from their authors without asking. With 0, all news is gossiped.
+    direct_neighbors_max: u8 = 0, 0.0..=255.0;
     /// Rounds do not grow so long that a run has fewer.
     rounds_min: u16 = 12, 1.0..=65535.0;
     /// The fewest rounds if members have own files. Such members drift apart sooner.
@@ -121,6 +121,9 @@ fit! {
     seen_heights: u8 = 8, 1.0..=32.0;
     /// The part of the residual that outlasts a round. The agreed model moves on, so old parts of it no longer fit.
     residual_decay: f64 = 0.97, 0.0..=1.0;
+    /// The others' records deliver a part of a script's residual, so it loses this multiple of
+    /// `(N^p − 1) / G` at each cut, if that is more than `residual_decay` takes.
+    overshoot_decay: f64 = 0.0, 0.0..=128.0;
     /// The part of the residual that a built-in model keeps in its weights. With none, it would learn the same again in each round.
     own_part: f64 = 0.6, 0.0..=1.0;
     /// The part of the residual that a script keeps in its weights. What it lacks, it learns again, which lengthens its steps. A
@@ -167,12 +170,11 @@ impl Fit {
     /// The numbers of a new run of scripts that train on while records travel. Their rounds are as short as the links allow.
     pub fn of_scripts() -> Fit {
         Fit {
-            period_min: 4,
-            delay_allowance: 0.0,
-            doubling_group: 80.0,
-            paying_stalenesses: 9.0,
+            period_min: 2,
             power_from_log2: 3,
-            lookahead: 0.75,
+            lookahead: 1.0,
+            overshoot_decay: 2.0,
+            direct_neighbors_max: 16,
             ..Fit::of_waiting_scripts()
         }
     }

@@ -35,6 +35,8 @@ pub struct Job {
     /// The smallest [part](super::update::Weight::part) with which a record has counted in that round, if this member's has.
     /// It is 1 if the members were alike. Otherwise their average may lack much of a member's steps.
     pub evenness: f32,
+    /// The [overshoot](super::outcome::SparseOutcome::overshoot) of its record in the run's last round.
+    pub overshoot: f64,
     /// The records of that round, by sender, if this member is to rate them.
     pub rated: Vec<Option<Blob>>,
     /// The norm that the other members' last records lead to expect of this one, while any of these members is there.

@@ -208,6 +208,7 @@ pub(super) mod tests {
             sends: true,
             last: LastRecord::Void,
             evenness: 1.0,
+            overshoot: 1.0,
             rated: Vec::new(),
             ahead: 0,
             steps_left: 100,

@@ -6,7 +6,7 @@ use super::judge::Memory;
 use super::plan::Plan;
 use super::progress::{Outlook, Progress, Stage};
 use super::settings::Sparse;
-use super::update::{SENDERS_MAX, Update, WHOLE_SHARE, Weight};
+use super::update::{SENDERS_MAX, Update, WHOLE_SHARE, Weight, power};
 use crate::base::id::{Origin, Round, RunId};
 use crate::consensus::blob::{Blob, BlobId};
 
@@ -69,22 +69,37 @@ impl SparseOutcome {
         blob: impl Fn(&BlobId) -> Option<Blob>,
     ) -> Option<Update> {
         let records = self.counted.iter().map(|(_, id, weight)| Some((blob(id)?, *weight)));
-        let members = self.counted.iter().filter(|(_, _, weight)| weight.counts()).count();
-        let doublings = members.max(2).next_power_of_two().ilog2() as u8;
-        let most =
-            if sparse.overlap { sparse.fit.overlap_overshoot_8 / doublings } else { u8::MAX };
         Some(Update {
             draws,
             round,
             fragment: self.plan.fragment,
             group_log2: self.plan.group_log2,
-            power_8: self.plan.power_8(&sparse.fit).min(most),
+            power_8: self.power_8(sparse),
             gain: self.gain,
             block_clip: self.is_robust.then_some(sparse.fit.block_clip as f32),
             references: self.references.into(),
             buffer_octaves: (!self.is_robust).then_some(sparse.fit.buffer_octaves),
             records: records.collect::<Option<_>>()?,
         })
+    }
+
+    /// The exponent `p` of this round's update, in eighths.
+    fn power_8(&self, sparse: &Sparse) -> u8 {
+        let members = self.counted.iter().filter(|(_, _, weight)| weight.counts()).count();
+        let doublings = members.max(2).next_power_of_two().ilog2() as u8;
+        let most =
+            if sparse.overlap { sparse.fit.overlap_overshoot_8 / doublings } else { u8::MAX };
+        self.plan.power_8(&sparse.fit).min(most)
+    }
+
+    /// `N^p`: a number that only this member has sent counts this many times as much as it would in
+    /// the members' mean. It is 1 if the member's record has not counted.
+    pub fn overshoot(&self, sparse: &Sparse, member: Origin) -> f64 {
+        if !self.counted.iter().any(|(origin, _, weight)| *origin == member && weight.counts()) {
+            return 1.0;
+        }
+        let members: f32 = self.counted.iter().map(|(_, _, weight)| weight.part()).sum();
+        power(members.max(1.0).into(), self.power_8(sparse))
     }
 
     /// The norm that a member's record of so many steps would have, by the median of the fastest other members' records.

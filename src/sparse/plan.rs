@@ -6,7 +6,7 @@
 //! members drift apart. The plan weighs this *staleness* against the time that members wait:
 //!
 //! ```text
-//! (H + τ) · (1 + (G/48)²)        groups of 32 cost as much as 1.4 times the steps; for scripts, 48 is 80
+//! (H + τ) · (1 + (G/48)²)        groups of 32 cost as much as 1.4 times the steps
 //! ```
 //!
 //! `τ` is at most `H/2`. A result that comes a whole `H` late would make the members oscillate.
@@ -254,7 +254,8 @@ impl Planner<'_> {
     /// The choice in which members train on.
     fn overlapped(&self, plan: Plan, senders: usize) -> Choice {
         let (fit, count) = (&self.sparse.fit, f64::from(plan.fragment.count()));
-        let delay = self.exchange_s(&plan) / f64::from(plan.timing.step_s) + fit.delay_allowance;
+        // A member notices a result only after the step that it is in.
+        let delay = self.exchange_s(&plan) / f64::from(plan.timing.step_s) + 0.5;
         let fewest = |period: u16| {
             let period = f64::from(period);
             let steps = if self.has_loss_reports { period } else { (period / count).round() };
@@ -263,7 +264,10 @@ impl Planner<'_> {
         let usual = fewest(self.sparse.local_steps);
         let may_be_shorter = fit.period_min > 0 && self.has_fragments();
         let least = if may_be_shorter { fewest(fit.period_min).min(usual) } else { usual };
-        let needed = (delay.round() * if count > 1.0 { 1.0 } else { 2.0 }).max(least);
+        // A round goes on until its result is there anyway, but one that is planned too long leaves
+        // the links idle.
+        let whole_steps = if may_be_shorter { delay.floor() } else { delay.round() };
+        let needed = (whole_steps * if count > 1.0 { 1.0 } else { 2.0 }).max(least);
         let most = (self.most_steps(&plan) / count).floor().max(least);
         let steps = needed.min(most);
         let ahead = if count > 1.0 { (fit.ahead_rounds * steps).min(most) } else { steps / 2.0 };

@@ -62,6 +62,11 @@ pub fn gain(fit: &Fit, group_log2: u8, independent: f64) -> f32 {
     if is_dense { independent.min(fit.gain_records_max).sqrt().sqrt() as f32 } else { 1.0 }
 }
 
+/// A power whose exponent is given in eighths. Unlike `powf`, it has the same bits on every machine.
+pub(super) fn power(base: f64, eighths: u8) -> f64 {
+    (0..eighths).fold(1.0, |power, _| power * base.sqrt().sqrt().sqrt())
+}
+
 /// How many independent records those that count are worth: 1 if they are equal, and their number if they are orthogonal.
 pub fn independent(gram: &[Vec<f64>], weights: &[Option<Weight>]) -> f64 {
     let counted = || {
@@ -154,10 +159,6 @@ impl Update {
     /// The reciprocal of the divisor, by the sum of the senders' shares.
     fn factors(&self) -> [f32; 256] {
         let members = |shares: usize| (shares as f64 / f64::from(WHOLE_SHARE)).max(1.0);
-        // Unlike `powf`, square roots and products have the same bits on every machine.
-        let power = |base: f64, eighths: u8| {
-            (0..eighths).fold(1.0, |power, _| power * base.sqrt().sqrt().sqrt())
-        };
         let all = members(self.records.iter().map(|(_, weight)| usize::from(weight.share)).sum());
         let (p, all) = (self.power_8.min(8), power(all, 8 - self.power_8.min(8)));
         std::array::from_fn(|shares| {

@@ -5,4 +5,5 @@ pub(crate) mod formats;
 pub(crate) mod golden;
 pub(crate) mod protocol_20;
 pub(crate) mod protocol_21;
+mod protocol_23;
 pub(crate) mod released;

@@ -453,7 +453,9 @@ fn closed_manifest() -> Manifest {
 const TENSORS: [u64; 2] = [300, 7];
 
 fn sparse_manifest() -> Manifest {
-    closed_manifest().with_sparse(Sparse::new(TENSORS.into(), 3, false))
+    let mut sparse = Sparse::new(TENSORS.into(), 3, false);
+    sparse.fit.direct_neighbors_max = 16;
+    closed_manifest().with_sparse(sparse)
 }
 
 fn open_manifest() -> Manifest {

@@ -7,6 +7,7 @@ held-out figure, of which less is better.
 import argparse
 import gzip
 import math
+import runpy
 import sysconfig
 import time
 from collections.abc import Callable, Iterator
@@ -18,7 +19,8 @@ import torch
 from torch import Tensor, nn
 from torch.nn.functional import avg_pool2d, binary_cross_entropy_with_logits, cross_entropy, mse_loss
 
-EXAMPLE = Path(__file__).parents[3] / "node/python/examples/gpt.py"
+ROOT = Path(__file__).parents[3]
+EXAMPLE = ROOT / "node/python/examples/gpt.py"
 MINILM = "sentence-transformers/all-MiniLM-L6-v2"
 
 
@@ -41,11 +43,13 @@ def gpt(raw: bytes | None = None) -> Task:
     classes: dict[str, Any] = {}
     exec(EXAMPLE.read_text().partition("parser = ")[0], classes)
     raw = raw or (args.data / "tinyshakespeare/input.txt").read_bytes()
-    letters, text = map(torch.from_numpy, np.unique(np.frombuffer(raw, np.uint8), return_inverse=True))
+    letters = bytes(sorted(set(raw)))
+    numbered = raw.translate(bytes.maketrans(letters, bytes(range(len(letters)))))
+    text = torch.frombuffer(bytearray(numbered), dtype=torch.uint8)
     train, test = text[:-110_000].unfold(0, 65, 1), text[-110_000:].unfold(0, 65, 128)
     model = classes["GPT"](len(letters), 64, 2)
     optimizers = [adamw(model.parameters(), 6e-3, 0.1)]
-    return Task(model, optimizers, lambda: model(train[draw(len(train), 12)]), lambda: model(test))
+    return Task(model, optimizers, lambda: model(train[draw(len(train), 12)].long()), lambda: model(test.long()))
 
 
 def code() -> Task:
@@ -255,6 +259,9 @@ for flag, default in {"steps": 600, "seed": 1, "step-s": 0.0, "member": 0, "memb
     parser.add_argument(f"--{flag}", type=type(default), default=default)
 args = parser.parse_args()
 
+# Many scripts start on few cores. Only Hugging Face needs PyTorch's compiler, which is slow to import.
+if args.kind not in ("tune", "lora"):
+    runpy.run_path(str(ROOT / "tests/evenings/quick_torch.py"))
 torch.set_num_threads(1)
 torch.set_flush_denormal(True)
 torch.manual_seed(args.seed)
@@ -265,7 +272,7 @@ schedules = [
     torch.optim.lr_scheduler.LambdaLR(own, lambda step: min(20 * (step + 1) / args.steps, 1, 2 - 2 * step / args.steps))
     for own in task.optimizers
 ]
-due = 0.0
+due = began = 0.0
 for _ in range(args.steps):
     task.model.zero_grad()
     # A run watches a variable `loss`, but that of PPO need not fall.
@@ -279,8 +286,12 @@ for _ in range(args.steps):
     for optimizer, schedule in zip(task.optimizers, schedules, strict=True):
         optimizer.step()
         schedule.step()
+    if not began:
+        # The first step has waited for the run's start. The next ones must not make up for that.
+        due = began = time.monotonic()
 
 if args.member == 0:
+    print(f"seconds {time.monotonic() - began:.0f}")
     torch.manual_seed(0)
     task.model.eval()
     with torch.no_grad():

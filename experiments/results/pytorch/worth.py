@@ -2,7 +2,7 @@
 
 A run is KIND,MEMBERS,RULE,LENGTH,BATCHES,SEED. No members means the script alone. RULE is `on` for steps that are
 always orthogonalized, `off` for none, or `default`. LENGTH multiplies the kind's steps, and BATCHES its minibatch. Each
-run prints a line of `worth.csv`.
+run is printed with its held-out loss and its seconds.
 """
 
 import argparse
@@ -10,6 +10,7 @@ import re
 import subprocess
 import sys
 import tempfile
+import tomllib
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 from subprocess import DEVNULL, PIPE
@@ -35,6 +36,8 @@ parser.add_argument("data")
 parser.add_argument("runs", nargs="+")
 parser.add_argument("--at-once", type=int, default=2)
 parser.add_argument("--flags", default="", help="more flags of `rumormill share`")
+parser.add_argument("--rate", help="the learning rate, instead of the kind's")
+parser.add_argument("--fit", help="other fitted numbers of the run, such as: lookahead=0,period_min=8")
 parser.add_argument("--uplink", type=int, help="in kB/s, instead of the kind's")
 parser.add_argument("--logs", type=Path, help="a folder for what the first member's node says")
 args = parser.parse_args()
@@ -45,6 +48,8 @@ def measure(run: str) -> None:
     count, (steps, step_s, uplink) = int(members), PACES[kind]
     script = [sys.executable, str(Path(__file__).with_name("kinds.py")), kind, args.data, f"--seed={seed}"]
     script += [f"--steps={round(float(length) * steps)}", f"--batches={batches}"]
+    if args.rate:
+        script.append(f"--rate={args.rate}")
     if count:
         # Many members share few cores.
         script += [f"--step-s={step_s * max(1, count / 4)}", f"--members={count}"]
@@ -53,7 +58,18 @@ def measure(run: str) -> None:
         said = subprocess.run(script, stdout=PIPE, stderr=subprocess.STDOUT, text=True).stdout
     if args.logs:
         (args.logs / run).write_text(said)
-    print(run, "".join(re.findall(r"^held-out loss ([\d.]+)", said, re.MULTILINE)[-1:]), sep=",", flush=True)
+    figures = [re.findall(rf"^{name} ([\d.]+)", said, re.MULTILINE) for name in ("held-out loss", "seconds")]
+    print(",".join([run, *("".join(found[-1:]) for found in figures)]), flush=True)
+
+
+def write_run(file: Path, flags: list[str], script: list[str]) -> None:
+    """Writes a run's file with the numbers of `--fit`."""
+    init = [args.program, "init", f"--out={file}", *flags, "--", *script]
+    subprocess.run(init, stdout=DEVNULL, stderr=DEVNULL, check=True)
+    text = file.read_text()
+    fit = tomllib.loads(text)["run"]["sparse"]["fit"] | tomllib.loads(args.fit.replace(",", "\n"))
+    table = ", ".join(f"{key} = {value}" for key, value in fit.items())
+    file.write_text(re.sub(r"fit = \{.*?\}", f"fit = {{ {table} }}", text))
 
 
 def together(count: int, flags: list[str], rule: list[str], uplink: int, script: list[str]) -> str:
@@ -65,7 +81,10 @@ def together(count: int, flags: list[str], rule: list[str], uplink: int, script:
         return [*program, *node, *rule, f"--up-limit={uplink}kB/s", "--", "nice", *script, f"--member={member}"]
 
     with tempfile.TemporaryDirectory() as folder, open(f"{folder}/log", "w+") as log:
-        share = ["share", f"--run={folder}/run.toml", f"--members={count}", "--no-stay", *flags, *args.flags.split()]
+        flags = [f"--members={count}", *flags, *args.flags.split()]
+        if args.fit:
+            write_run(Path(folder, "run.toml"), [*flags, *rule], script)
+        share = ["share", f"--run={folder}/run.toml", "--no-stay", *flags]
         first = subprocess.Popen(own(0, *share), stdout=PIPE, stderr=log, text=True)
         assert first.stdout
         join = first.stdout.readline().split()[1:]

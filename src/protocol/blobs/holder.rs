@@ -16,7 +16,7 @@ pub(super) const WINDOW_MAX: usize = 2 << 20;
 const QUEUE: Time = Time::from_millis(20);
 
 /// The shortest wait for a piece, and that for a neighbor's first one.
-const WAIT_MIN: Time = Time::from_millis(250);
+pub(super) const WAIT_MIN: Time = Time::from_millis(250);
 const WAIT_FIRST: Time = Time::from_millis(1_000);
 
 /// The wait doubles each time that it was in vain, up to this number of times.
@@ -36,6 +36,12 @@ pub(super) struct Holder {
     window: Option<usize>,
     /// The shortest and the usual time from a request to its piece.
     delays: Option<[Time; 2]>,
+    /// The last height at which it has heard every member directly.
+    direct_at: Option<u64>,
+    /// The last blob that it has pushed.
+    pushed: Option<BlobId>,
+    /// The usual time from the start of a push to a piece.
+    push_delay: Time,
     /// When its last piece came.
     heard_at: Time,
     strikes: u32,
@@ -52,6 +58,28 @@ impl Holder {
         if self.has.len() > KNOWN_MAX {
             let oldest = self.has.iter().min_by_key(|(_, (number, _))| *number).map(|(id, _)| *id);
             self.has.retain(|id, _| Some(*id) != oldest);
+        }
+    }
+
+    /// Notes at which height it hears every member directly. Returns whether that has ended.
+    pub(super) fn note_direct(&mut self, height: Option<u64>) -> bool {
+        std::mem::replace(&mut self.direct_at, height).is_some() && height.is_none()
+    }
+
+    /// Whether it gets a blob from its author without asking.
+    pub(super) fn awaits_push(&self, id: &BlobId) -> bool {
+        super::is_small(id) && self.direct_at.is_some_and(|height| height.abs_diff(id.height) <= 1)
+    }
+
+    /// Notes that it pushes a blob. It owes the pieces as if it had been asked for them. That
+    /// counts once for each height, so that it cannot hold up a download by saying it again.
+    pub(super) fn expect_push(&mut self, id: BlobId, now: Time) {
+        self.note(id, Vec::new());
+        if self.pushed.is_none_or(|last| last.height < id.height) {
+            self.pushed = Some(id);
+            for index in 0..id.pieces() {
+                self.ask(id, index, now);
+            }
         }
     }
 
@@ -98,6 +126,13 @@ impl Holder {
         let was_full = !self.has_room(&id);
         let Some(asked) = self.asked.remove(&(id, index)) else { return };
         let delay = now.since(asked);
+        self.heard_at = now;
+        self.strikes = 0;
+        if self.pushed == Some(id) {
+            // It had no round trip, so it says nothing about requests and their window.
+            self.push_delay = Time((3 * self.push_delay.0 + delay.0) / 4);
+            return;
+        }
         let [least, usual] = self.delays.unwrap_or([delay; 2]);
         // The shortest delay is forgotten slowly, because pieces become longer and routes change.
         let least = delay.min(Time(least.0 + least.0 / 1024));
@@ -107,7 +142,6 @@ impl Holder {
             true => window.saturating_sub(len / 2).max(2 * id.piece_len()),
             false => (window + if was_full { len } else { 0 }).min(WINDOW_MAX),
         });
-        (self.heard_at, self.strikes) = (now, 0);
     }
 
     /// Forgets what it holds, after a false piece. It is asked last from now on.
@@ -119,6 +153,9 @@ impl Holder {
     pub(super) fn expire(&mut self, is_needed: impl Fn(&BlobId) -> bool, now: Time) {
         self.asked.retain(|(id, _), _| is_needed(id));
         let wait = self.delays.map_or(WAIT_FIRST, |[_, usual]| WAIT_MIN.max(Time(4 * usual.0)));
+        // A pushed piece can queue behind its copies for all other members.
+        let is_pushing = self.asked.keys().any(|(id, _)| Some(*id) == self.pushed);
+        let wait = if is_pushing { WAIT_FIRST.max(Time(4 * self.push_delay.0)) } else { wait };
         let (heard_at, wait) = (self.heard_at, Time(wait.0 << self.strikes));
         let (expired, waiting): (BTreeMap<_, _>, _) = std::mem::take(&mut self.asked)
             .into_iter()

@@ -3,6 +3,9 @@
 //! A node says which pieces it has, and its neighbors ask for those that they lack. It asks each neighbor for only as many as the
 //! link carries in about two round trips (`holder`). So votes wait behind few pieces, and fast neighbors send most of them.
 //!
+//! A request for a small blob would take as long as the blob, and would wait behind this node's own
+//! pieces. So its author *pushes* it to the neighbors that hear every member directly.
+//!
 //! [`Deciding`] says which blobs are wanted, and keeps the whole ones. Those of older heights are on the caller's disk (`lending`).
 
 mod download;
@@ -19,7 +22,7 @@ use crate::base::id::NodeId;
 use crate::base::time::Time;
 use crate::consensus::blob::{Blob, BlobId, Piece};
 use download::Download;
-use holder::{Holder, WINDOW_MAX};
+use holder::{Holder, WAIT_MIN, WINDOW_MAX};
 use lending::Lending;
 
 /// Maximum number of blobs in a message. It suffices for all records of two heights.
@@ -32,6 +35,11 @@ const BATCH_BYTES: usize = 64 << 10;
 /// The shortest and the longest time between two looks at downloads that do not move.
 const TICK_MIN: Time = Time::from_millis(50);
 const TICK_MAX: Time = Time::from_millis(5_000);
+
+/// Whether a blob may be pushed. Any window has room for its pieces.
+pub(super) fn is_small(id: &BlobId) -> bool {
+    id.pieces() <= 2
+}
 
 /// The blobs that are on their way to this node, and what its neighbors hold of them.
 #[derive(Default)]
@@ -62,6 +70,45 @@ impl Blobs {
 
     pub(super) fn disconnect(&mut self, peer: &NodeId) {
         self.has_news |= self.holders.remove(peer).is_some();
+    }
+
+    /// Takes a neighbor's [`Frame::Direct`]. One that needs gossip again is told what is here.
+    pub(super) fn note_direct(
+        &mut self,
+        deciding: &Deciding,
+        peer: NodeId,
+        height: Option<u64>,
+        out: &mut Vec<Output>,
+    ) {
+        let Some(holder) = self.holders.get_mut(&peer) else { return };
+        if holder.note_direct(height) {
+            self.connect(deciding, peer, out);
+        }
+    }
+
+    /// Pushes this node's blob of the lowest open height, after the segment that names it.
+    pub(super) fn push_own(&mut self, run: &Run, deciding: &Deciding, out: &mut Vec<Output>) {
+        let height = deciding.certified();
+        let Some((settings, ledger)) = deciding.settings(height).zip(deciding.ledger(height))
+        else {
+            return;
+        };
+        let named = run.rules.method.blobs(settings, ledger);
+        let own = named.iter().find(|(origin, _)| Some(*origin) == deciding.origin(&run.me));
+        let Some(blob) = own.and_then(|(_, id)| deciding.blobs.get(id)) else { return };
+        let waiting = self.holders.iter().filter(|(_, holder)| holder.awaits_push(&blob.id()));
+        let mut peers = Vec::from_iter(waiting.map(|(peer, _)| *peer));
+        // Authors begin with different neighbors, so that no member is last with all records.
+        peers.sort_by_key(|peer| *peer < run.me);
+        for to in &peers {
+            self.send(*to, Transfer::Push(blob.id()), out);
+        }
+        // As ordinary frames, these pieces cannot overtake their segment.
+        for to in peers {
+            for piece in (0..blob.id().pieces()).filter_map(|index| blob.piece(index)) {
+                self.send(to, Transfer::Piece(piece), out);
+            }
+        }
     }
 
     /// When time alone gives this part something to do.
@@ -102,6 +149,11 @@ impl Blobs {
                 blobs.into_iter().take(BLOBS_MAX).for_each(|(id, pieces)| holder.note(id, pieces));
                 self.has_news = true;
             }
+            Transfer::Push(id) if is_small(&id) && self.downloads.contains_key(&id) => {
+                holder.expect_push(id, now);
+            }
+            // Its segment was lost, so its pieces will be dropped, and asked for later.
+            Transfer::Push(id) => holder.note(id, Vec::new()),
             Transfer::Ask(ids) => self.answer(deciding, from, &ids, out),
             Transfer::Want(wanted) => self.serve(deciding, from, wanted, out),
             Transfer::Piece(piece) => return self.on_piece(from, piece, now),
@@ -216,7 +268,10 @@ impl Blobs {
 
     /// Tells the neighbors that lack it that a blob is here: whole, or these pieces of it.
     pub(super) fn announce(&mut self, id: BlobId, pieces: Vec<u8>, out: &mut Vec<Output>) {
-        let lacking = self.holders.iter().filter(|(_, holder)| !holder.has_all(&id));
+        let lacking = self
+            .holders
+            .iter()
+            .filter(|(_, holder)| !holder.has_all(&id) && !holder.awaits_push(&id));
         for to in lacking.map(|(peer, _)| *peer).collect::<Vec<NodeId>>() {
             self.send(to, Transfer::Have(vec![(id, pieces.clone())]), out);
         }
@@ -262,7 +317,7 @@ impl Blobs {
         }
         self.request(run, now, out);
         if is_due {
-            self.search(out);
+            self.search(deciding, now, out);
         }
         let tick = now + Time(now.since(self.moved_at).0 / 2).clamp(TICK_MIN, TICK_MAX);
         self.tick = Some(self.tick.filter(|_| !is_due).map_or(tick, |before| before.min(tick)));
@@ -309,9 +364,16 @@ impl Blobs {
     }
 
     /// Asks neighbors about the blobs of which no piece is on its way. Their announcements may be lost.
-    fn search(&mut self, out: &mut Vec<Output>) {
+    fn search(&mut self, deciding: &Deciding, now: Time, out: &mut Vec<Output>) {
+        // A third node can bring a segment before its author's push begins.
+        let may_be_pushed = |id: &BlobId| {
+            self.holders.values().all(|holder| holder.awaits_push(id))
+                && !deciding.is_decided(id.height)
+                && now.since(self.downloads[id].since) < WAIT_MIN
+        };
         let is_coming = |id: &&BlobId| {
-            self.holders.values().any(|holder| holder.strikes() == 0 && holder.has_all(id))
+            may_be_pushed(id)
+                || self.holders.values().any(|holder| holder.strikes() == 0 && holder.has_all(id))
         };
         let stuck: Vec<BlobId> =
             self.downloads.keys().filter(|id| !is_coming(id)).copied().collect();

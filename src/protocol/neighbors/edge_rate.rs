@@ -15,6 +15,10 @@ pub(super) const HURRY: u64 = 4;
 /// Rounds are long then, and so is the usual time.
 pub(super) const HURRY_RECORDS: u64 = 1024;
 
+/// A neighbor that hears every member directly needs exchanges only for what was lost. So they are
+/// this many times as rare.
+pub(super) const DIRECT_SLOWDOWN: f64 = 2.0;
+
 /// Number of frames sent without news after which the rate of an edge is halved.
 const QUIET: u32 = 64;
 

@@ -92,6 +92,8 @@ pub(super) struct LinkNews {
     pub(super) evidence: BTreeSet<(u64, Origin)>,
     /// The number of certified heights that this node last told the neighbor.
     pub(super) said_certified: u64,
+    /// The last height at which the neighbor has said that it hears every member directly.
+    pub(super) direct_at: Option<u64>,
 }
 
 /// How far the neighbor's history goes, and what this node asks of it.
@@ -194,6 +196,12 @@ impl Link {
 
     pub(super) fn certified(&self) -> u64 {
         self.history.certified
+    }
+
+    /// Whether the neighbor gets all news from their authors, if `certified` heights are certified
+    /// here. One that has fallen behind needs exchanges.
+    pub(super) fn is_direct(&self, certified: u64) -> bool {
+        self.news.direct_at.is_some_and(|height| height.abs_diff(certified) <= 1)
     }
 
     /// Notes that the neighbor may not have heard what was said last.

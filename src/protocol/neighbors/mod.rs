@@ -6,6 +6,7 @@
 //! list on the link.
 
 mod announcing;
+mod direct;
 mod edge_rate;
 mod history;
 mod link;
@@ -24,7 +25,7 @@ use crate::base::clock::PoissonClock;
 use crate::base::id::{Height, NodeId, Origin};
 use crate::base::time::Time;
 use crate::protocol::message::{Frame, Start};
-use edge_rate::{HURRY, HURRY_RECORDS};
+use edge_rate::{DIRECT_SLOWDOWN, HURRY, HURRY_RECORDS};
 use link::Link;
 use recovery::Recall;
 
@@ -49,6 +50,8 @@ pub struct Neighbors {
     /// Whether records have come that end a round of local steps. Neighbors wait for them.
     has_records: bool,
     asking: send::Asking,
+    /// The last height at which this node has said that it hears every member directly.
+    direct_at: Option<u64>,
     /// Set while neighbors are asked what they hold of this node, after a restart.
     recall: Option<Recall>,
     stats: Stats,
@@ -174,10 +177,13 @@ impl Neighbors {
         run: &Run,
         deciding: &Deciding,
         peer: NodeId,
-        tempo: Tempo,
+        mut tempo: Tempo,
         now: Time,
         out: &mut Vec<Output>,
     ) -> bool {
+        if self.needs_no_gossip(&peer) {
+            tempo.round_s *= DIRECT_SLOWDOWN;
+        }
         let rate = self.edge_rate(run, peer, tempo) / 2.0;
         let link = self.link_mut(peer);
         link.exchanges.wait(rate, now);
@@ -200,12 +206,16 @@ impl Neighbors {
         self.link_mut(peer).fire(run.config.answer_wait_min, now)
     }
 
-    /// Tells neighbors on slow links at once what this node said in the decision. An exchange with them may be under
-    /// way for long.
+    /// Tells what this node said in the decision at once: to neighbors that want it directly, and
+    /// to those on slow links, with which an exchange may be under way for long.
     ///
-    /// If there are many, only those at distances 1, 2, 4, … after this node are told, in the order of identities. The
+    /// If many are slow, only those at distances 1, 2, 4, … after this node are told, in the order of identities. The
     /// news is with everybody after a few steps, and every node sends little.
     fn speak_up(&mut self, run: &Run, deciding: &Deciding, out: &mut Vec<Output>) {
+        let direct = self.all.iter().filter(|(_, link)| link.is_direct(deciding.certified()));
+        for peer in Vec::from_iter(direct.map(|(peer, _)| *peer)) {
+            self.send_own_words(run, deciding, peer, out);
+        }
         let is_slow = |link: &Link| {
             let round_trip_s = link.exchanges.round_trip_s;
             link.is_greeted() && round_trip_s.is_some_and(|round_trip| round_trip > SLOW_S)
@@ -225,6 +235,9 @@ impl Neighbors {
         let waiting: Vec<NodeId> = self.all.keys().copied().collect();
         for peer in waiting {
             self.link_mut(peer).exchanges.quiet = 0;
+            if self.needs_no_gossip(&peer) {
+                continue;
+            }
             let usual = Time::from_secs_f64(1.0 / self.edge_rate(run, peer, tempo));
             let link = self.link_mut(peer);
             link.exchanges.due = link.exchanges.due.min(now + Time(usual.0 / part));

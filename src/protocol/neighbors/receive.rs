@@ -106,6 +106,8 @@ impl Neighbors {
                 }
             }
         }
+        // After a lost frame, no other news may come that would begin an exchange.
+        self.has_news |= link.is_direct(own_height) && link.frames.send_full;
     }
 
     /// Notes that the neighbor has answered an exchange. Returns whether the next one is to be opened at once.

@@ -139,6 +139,7 @@ pub(super) async fn set_up(
         guest,
         log: source,
         catch_up: part.catch_up,
+        up_limit_bytes_per_s: limits.sent_per_s,
         model_wait: Time::from_millis(1_000),
         ..protocol_config(args, &part, &identity, file.run.method)?
     };

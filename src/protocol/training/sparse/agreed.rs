@@ -35,6 +35,7 @@ pub(in crate::protocol) struct SparseRules;
 impl MethodRules for SparseRules {
     fn shape(&self, manifest: &Manifest) -> Shape {
         let len = Commitment::len_max(manifest);
+        let fit = manifest.sparse.as_ref().expect("the run has this method").fit;
         Shape {
             limits: SegmentLimits { rounds: 1, bytes_per_round: len, report: 0 },
             height_bytes: (SENDERS_MAX * len) as u64,
@@ -44,6 +45,7 @@ impl MethodRules for SparseRules {
             has_blobs: true,
             has_long_rounds: true,
             waits_for_decisions: true,
+            direct_neighbors_max: fit.direct_neighbors_max.into(),
         }
     }
 

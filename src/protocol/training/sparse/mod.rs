@@ -21,6 +21,7 @@ mod pace;
 mod patience;
 mod script;
 mod steps;
+mod timing;
 mod waiting;
 mod worker;
 

@@ -3,7 +3,7 @@
 //! A machine that is slower than the plan takes fewer steps. So does a node whose record has missed a round, perhaps on a slow
 //! line. Both are then done when the others are.
 
-use super::waiting::Exchange;
+use super::timing::Exchange;
 use crate::base::time::Time;
 use crate::sparse::job::Trained;
 use crate::sparse::plan::Plan;

@@ -14,6 +14,7 @@ use std::collections::BTreeMap;
 
 use super::Commitment;
 use super::agreed::{Agreed, SparseRules};
+use super::timing::{Exchange, Observed};
 use crate::base::id::Origin;
 use crate::base::time::Time;
 use crate::protocol::method::Context;
@@ -38,9 +39,6 @@ const EMPTY_PATIENCE: Time = Time::from_millis(600_000);
 /// After its n-th miss, a member must be on time in 4ⁿ rounds. This is the largest n.
 const MISSES_MAX: u32 = 5;
 
-/// A transfer takes as long as if a record had this many more bytes. A short record is late because of other frames, or lost ones.
-const BYTES_BESIDES: f64 = 2048.0;
-
 /// The shortest grace time of a run, in seconds.
 pub(super) fn grace_min_s(manifest: &Manifest) -> f64 {
     if manifest.schema.is_some() { OWN_FILES_GRACE_S } else { GRACE_MIN_S }
@@ -49,15 +47,6 @@ pub(super) fn grace_min_s(manifest: &Manifest) -> f64 {
 /// Whether a round lasts its planned time, and then awaits each record in transit. With overlap, nobody is idle meanwhile.
 fn awaits_transfers(Context { run, .. }: Context<'_>) -> bool {
     run.config.keeps_late_steps && run.rules.manifest.has_overlap()
-}
-
-/// The times of a round's exchange, in seconds.
-#[derive(Clone, Copy, Debug)]
-pub(super) struct Exchange {
-    pub(super) latency_s: f64,
-    pub(super) byte_s: f64,
-    /// Of the whole records.
-    pub(super) transfer_s: f64,
 }
 
 /// What a node sees of a round.
@@ -315,20 +304,8 @@ impl Waiting {
 
     /// How long the exchange took, in the round that was certified just now. `None` if this node has not waited for it.
     pub(super) fn exchange(&self, node: Context<'_>, now: Time) -> Option<Exchange> {
-        let (height, round_trip_s) = (node.deciding.certified() - 1, node.neighbors.round_trip_s());
-        let (settings, ledger) =
-            node.deciding.settings(height).zip(node.deciding.ledger(height))?;
-        let named = SparseRules.blobs(settings, ledger);
-        let mut took_s = Vec::from_iter(named.iter().filter_map(|(_, id)| node.blobs.took_s(id)));
-        took_s.sort_by(f64::total_cmp);
-        let transfer_s = took_s.get(took_s.len() * 3 / 4).copied().unwrap_or(0.0);
-        // A commitment takes half a round trip, and the request for its record a whole one.
-        let latency_s = now.since(self.completed_at?).as_secs_f64()
-            + transfer_s.min(round_trip_s)
-            + 0.5 * round_trip_s;
-        let byte_s = (transfer_s - round_trip_s).max(0.0)
-            / (f64::from(settings.sparse().record_len) + BYTES_BESIDES);
-        Some(Exchange { latency_s: latency_s + BYTES_BESIDES * byte_s, byte_s, transfer_s })
+        let decision_s = now.since(self.completed_at?).as_secs_f64();
+        Some(Observed::of_last_round(node, decision_s)?.exchange())
     }
 
     /// Notes who was on time in the round that was certified just now, and begins the next one.

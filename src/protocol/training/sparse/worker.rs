@@ -8,7 +8,8 @@ use super::overlap::Overlap;
 use super::pace::Pace;
 use super::patience::Patience;
 use super::script::{Script, are_most_behind};
-use super::waiting::{Exchange, grace_min_s};
+use super::timing::Exchange;
+use super::waiting::grace_min_s;
 use crate::base::id::{NodeId, Origin, Round};
 use crate::base::time::Time;
 use crate::consensus::blob::{Blob, BlobId};
@@ -364,6 +365,10 @@ impl Worker {
             learning_rate: settings.learning_rate,
             sends,
             evenness: before.as_ref().map_or(1.0, |last| last.evenness),
+            overshoot: agreed
+                .state
+                .last()
+                .map_or(1.0, |last| last.sparse().overshoot(agreed.sparse, me)),
             last: before.map_or(LastRecord::Void, |last| last.fate),
         }
     }

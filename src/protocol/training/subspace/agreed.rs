@@ -77,6 +77,7 @@ impl MethodRules for SubspaceRules {
             abstention: Some(lb8::ABSTAIN),
             has_blobs: false,
             has_long_rounds: manifest.has_local_steps(),
+            direct_neighbors_max: 0,
             waits_for_decisions: false,
         }
     }
