@@ -122,7 +122,8 @@ fit! {
     /// The part of the residual that outlasts a round. The agreed model moves on, so old parts of it no longer fit.
     residual_decay: f64 = 0.97, 0.0..=1.0;
     /// The others' records deliver a part of a script's residual, so it loses this multiple of
-    /// `(N^p − 1) / G` at each cut, if that is more than `residual_decay` takes.
+    /// `(N^p − 1) / G` at each cut, if that is more than `residual_decay` takes. Its own part
+    /// falls with that.
     overshoot_decay: f64 = 0.0, 0.0..=128.0;
     /// The part of the residual that a built-in model keeps in its weights. With none, it would learn the same again in each round.
     own_part: f64 = 0.6, 0.0..=1.0;
@@ -171,10 +172,14 @@ impl Fit {
     pub fn of_scripts() -> Fit {
         Fit {
             period_min: 2,
-            power_from_log2: 3,
             lookahead: 1.0,
             overshoot_decay: 2.0,
             direct_neighbors_max: 16,
+            // These rounds are as long as their delay, so that need not count twice. Without it,
+            // the staleness is a third lower.
+            delay_staleness: 0.0,
+            paying_stalenesses: 9.0,
+            dense_power_8_max: 0,
             ..Fit::of_waiting_scripts()
         }
     }

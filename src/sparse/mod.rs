@@ -36,5 +36,6 @@ pub mod own_loop;
 pub mod plan;
 pub mod progress;
 pub mod ratings;
+mod retention;
 pub mod settings;
 pub mod update;

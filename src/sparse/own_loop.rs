@@ -3,7 +3,7 @@
 //! Weights pass through a [`WeightFile`], in pieces, so the node holds only the agreed model and the residual. For each fragment:
 //!
 //! ```text
-//! merge    start ← agreed + 0.8 · residual;    the loop adds start − (its weights at the last cut) to its weights
+//! merge    start ← agreed + part · residual;   the loop adds start − (its weights at the last cut) to its weights
 //! cut      the loop writes its weights;        residual ← decay · residual + weights − start
 //! ```
 //!
@@ -13,11 +13,11 @@
 use std::ops::Range;
 
 use super::buffers;
-use super::fit::Fit;
 use super::fragment::{Fragment, SLICES};
 use super::job::{Job, LastRecord, Trained};
 use super::lookahead::Lookahead;
 use super::member::{Member, OpenRound};
+use super::retention::Retention;
 use crate::base::float::pow2_f64;
 use crate::model::params::{Layout, STATE_MAX, State, Tensor};
 
@@ -27,9 +27,6 @@ const PIECE: usize = 1 << 15;
 /// A member is behind if it has taken less than this part of the run's steps.
 pub const BEHIND: f64 = 0.9;
 
-/// The others' records stand in for at most this part of a residual in one round.
-const DELIVERED_MAX: f64 = 0.15;
-
 /// A merge rounds some weights of a piece, by less than this part of the largest one. That is no step.
 const ROUNDING: f32 = 4.0 * f32::EPSILON;
 
@@ -37,17 +34,6 @@ const ROUNDING: f32 = 4.0 * f32::EPSILON;
 /// much higher than the others' then.
 pub fn is_behind(taken: u64, job: &Job, steps: u16) -> bool {
     (taken as f64) < BEHIND * (job.plan.first_step + u64::from(steps)) as f64
-}
-
-/// The part of the residual that outlasts a job's cut.
-///
-/// Members learn much the same, and a sparse record counts for more than its share. So the others'
-/// records have already delivered a part of this member's residual, which would count twice if it
-/// were sent later. A record has one of `G` numbers, so that part falls with `G`.
-fn residual_decay(fit: &Fit, job: &Job) -> f64 {
-    let group = f64::from(1_u32 << job.plan.group_log2);
-    let delivered = fit.overshoot_decay * (job.overshoot - 1.0) / group;
-    fit.residual_decay.min(1.0 - delivered.min(DELIVERED_MAX))
 }
 
 /// Numbers that the node shares with the loop: one for each parameter, and then for each value of a buffer.
@@ -128,6 +114,8 @@ pub struct OwnLoop {
     /// The part of the residual that its last record has held back.
     held_part: f32,
     lookahead: Lookahead,
+    /// What its last cut has kept of the residual, and what the next merge keeps in its weights.
+    retention: Retention,
     /// The steps that the loop has left, if it has said so.
     pub steps_left: Option<u32>,
 }
@@ -166,6 +154,7 @@ impl OwnLoop {
     /// have moved.
     pub fn new(member: Member, writes_moves: bool) -> OwnLoop {
         OwnLoop {
+            retention: Retention::new(&member.fit, 1.0, 0),
             member,
             writes_moves,
             starts: [Start::File; SLICES as usize],
@@ -208,7 +197,7 @@ impl OwnLoop {
         let cut = self.cut.take().filter(|_| job.last != LastRecord::Void);
         let (merged, adds) =
             (cut.unwrap_or(if self.writes_moves { Fragment::WHOLE } else { whole }), cut.is_some());
-        let part = if job.is_alone { 1.0 } else { self.sparing(self.member.fit.script_own_part) };
+        let part = if job.is_alone { 1.0 } else { self.sparing(self.retention.own_part) };
         let declined = self.declined(job);
         let (mut start, mut own) = (vec![0.0; PIECE], vec![0.0; PIECE]);
         for piece in pieces(agreed.layout(), self.values(agreed, merged)) {
@@ -327,10 +316,11 @@ impl OwnLoop {
         let fit = &self.member.fit;
         let keeps_pace = !is_behind && self.keeps_pace(job);
         let looks_ahead = keeps_pace && fit.lookahead > 0.0;
-        let decay = if keeps_pace { residual_decay(fit, job) } else { fit.residual_decay };
+        let overshoot = if keeps_pace { job.overshoot } else { 1.0 };
+        self.retention = Retention::new(fit, overshoot, job.plan.group_log2);
         self.lookahead.begin(looks_ahead.then(|| self.member.range(job.cut).len()));
         for slice in job.cut.split() {
-            match self.accumulate(agreed, slice, decay, file)? {
+            match self.accumulate(agreed, slice, file)? {
                 Ok(moved) => has_moved |= moved,
                 Err(unfit) => {
                     self.member.forget(Fragment::WHOLE);
@@ -418,11 +408,11 @@ impl OwnLoop {
         &mut self,
         agreed: &State,
         slice: Fragment,
-        decay: f64,
         file: &mut F,
     ) -> Result<Result<bool, Unfit>, F::Error> {
         let from = std::mem::replace(&mut self.starts[slice.slices().start], Start::File);
-        let decay = if from == Start::Subtracted { 1.0 } else { self.sparing(decay) };
+        let decay =
+            if from == Start::Subtracted { 1.0 } else { self.sparing(self.retention.decay) };
         let len = PIECE.min(agreed.layout().dim());
         let (mut values, mut start, mut has_moved) = (vec![0.0; len], vec![0.0; len], false);
         let mut unmoved = 0;
@@ -578,23 +568,6 @@ mod tests {
     fn each_step_enters_the_residual_once_and_no_merge_does() {
         assert!(residual_after(1e-3).iter().all(|value| (value - 17e-3).abs() < 1e-6));
         assert_eq!(residual_after(0.0), [0.0; 1000]);
-    }
-
-    #[test]
-    fn a_residual_decays_faster_only_as_far_as_others_deliver_it() {
-        let (_, job) = member();
-        for (case, overshoot, group_log2, percent) in [
-            ("alone", 1.0, 5, 97),
-            ("two members", 1.68, 5, 96),
-            ("four members", 2.83, 5, 89),
-            ("four members with few bytes", 2.83, 7, 97),
-            ("a byte for each parameter", 2.83, 0, 85),
-        ] {
-            let job = Job { overshoot, plan: Plan { group_log2, ..job.plan }, ..job.clone() };
-            let decay = residual_decay(&Fit::of_scripts(), &job);
-            assert_eq!((100.0 * decay).round() as u8, percent, "{case}");
-            assert_eq!(residual_decay(&Fit::default(), &job), 0.97, "a released run, {case}");
-        }
     }
 
     #[test]

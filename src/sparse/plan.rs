@@ -345,7 +345,7 @@ impl Plan {
         exchange.saturating_add(self.steps.saturating_sub(exchange.min(self.ahead)))
     }
 
-    /// The exponent `p` of the outer step, in eighths: `log₂(H·G/16) / 5`, from 0 to ¾; for scripts, 16 is 8. With few bytes per step, a number has grown
+    /// The exponent `p` of the outer step, in eighths: `log₂(H·G/16) / 5`, from 0 to ¾. With few bytes per step, a number has grown
     /// for long before a member sends it, and other members would send the same later. So it must not be divided by all members.
     pub fn power_8(&self, fit: &Fit) -> u8 {
         let steps_per_byte = self.period().max(1) << self.group_log2;
@@ -430,6 +430,24 @@ pub(super) mod tests {
             );
             assert!(plan.period() << plan.group_log2 <= waiting.period() << waiting.group_log2);
         }
+    }
+
+    #[test]
+    fn scripts_send_each_parameter_as_often_as_their_links_allow() {
+        let sparse = Sparse {
+            overlap: true,
+            fit: Fit::of_scripts(),
+            ..Sparse::new(vec![115_000], 600, false)
+        };
+        let planner = planner(&sparse);
+        let [fast, slow, crawling] = [3.6e6, 36e3, 1e3].map(|bytes_per_s| {
+            let byte_s = 3.0 / bytes_per_s;
+            let timing = Timing { step_s: 0.12, latency_s: 640.0 * byte_s, byte_s };
+            planner.next(&planner.first(1, 4), timing, 4)
+        });
+        assert_eq!((fast.period(), fast.group_log2), (2, 2));
+        assert_eq!((slow.period(), slow.group_log2), (4, 5));
+        assert!(!slow.is_too_slow && crawling.is_too_slow);
     }
 
     #[test]

@@ -68,6 +68,20 @@ def muon() -> Task:
     return task._replace(optimizers=[adamw(others, 6e-3, 0.1), optimizer])
 
 
+def lstm() -> Task:
+    """An LSTM learns the letters of tiny Shakespeare. Its learning rate leaves little room for longer steps."""
+    text = torch.frombuffer(bytearray((args.data / "tinyshakespeare/input.txt").read_bytes()), dtype=torch.uint8)
+    train, test = text[:-110_000].unfold(0, 17, 1), text[-110_000:].unfold(0, 17, 64)
+    letters, memory, head = nn.Embedding(128, 48), nn.LSTM(48, 128, batch_first=True), nn.Linear(128, 128)
+
+    def loss(rows: Tensor) -> Tensor:
+        logits = head(memory(letters(rows[:, :-1].long()))[0])
+        return cross_entropy(logits.flatten(0, 1), rows[:, 1:].long().flatten())
+
+    model = nn.ModuleList([letters, memory, head])
+    return Task(model, [adamw(model.parameters(), 2e-2)], lambda: loss(train[draw(len(train), 12)]), lambda: loss(test))
+
+
 def numbers(name: str, skip: int = 0) -> Tensor:
     return torch.from_numpy(np.frombuffer(gzip.decompress((args.data / name).read_bytes()), np.uint8)[skip:].copy())
 
@@ -249,7 +263,7 @@ def adult() -> Task:
     return table(x, torch.tensor([int(float(line[0]) > 0) for line in lines]), 2000)
 
 
-KINDS = gpt, code, muon, resnet, shards, vae, tune, lora, ppo, noisy, stream, few, adult
+KINDS = gpt, code, muon, lstm, resnet, shards, vae, tune, lora, ppo, noisy, stream, few, adult
 
 parser = argparse.ArgumentParser()
 parser.add_argument("kind", choices=[kind.__name__ for kind in KINDS])
