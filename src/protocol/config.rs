@@ -133,6 +133,9 @@ pub struct Config {
     /// members whose links were lost.
     #[default(Time::from_millis(10_000))]
     pub linger: Time,
+    /// The shortest pause before a hello, or the list of who is present, is sent again. On a slow
+    /// line, quick repetitions would queue up for seconds, and the first rounds would wait behind them.
+    pub repeat_pause_min: Time,
     /// Minimum time after which an exchange without an answer counts as lost. A short time suits links that lose frames. On a
     /// slow line, it would send each long frame several times.
     #[default(Time::from_millis(500))]

@@ -58,7 +58,8 @@ fit! {
     delay_staleness: f64 = 1.0, 0.0..=1000.0;
     /// With overlap, a member takes up to this multiple of a round's steps while its record travels. Then it waits.
     ahead_rounds: f64 = 3.0, 0.0..=1000.0;
-    /// With overlap, a script's fragment is sent again after as few as this number of steps. With 0, that is `local_steps`.
+    /// With overlap, a script's fragment is sent again after as few as this number of steps, or
+    /// twice as many with dense groups. With 0, that is `local_steps`.
     period_min: u16 = 0, 0.0..=1024.0;
     /// A script's record looks ahead by at most this multiple of the cosine between its successive pseudo-gradients.
     lookahead: f64 = 0.0, 0.0..=4.0;

@@ -166,6 +166,15 @@ impl Planner<'_> {
 
     /// The plan of the round after `before`, as if the run had no end. [`Planner::ending`] completes it.
     pub fn next(&self, before: &Plan, timing: Timing, senders: usize) -> Plan {
+        let fit = &self.sparse.fit;
+        let plan = self.cheapest(before, timing, senders, fit.period_min);
+        // Dense records learn less in the shortest rounds than in ones that are twice as long.
+        let is_dense = plan.group_log2 <= fit.dense_group_log2;
+        if is_dense { self.cheapest(before, timing, senders, 2 * fit.period_min) } else { plan }
+    }
+
+    /// The best plan with this [`Fit::period_min`].
+    fn cheapest(&self, before: &Plan, timing: Timing, senders: usize, period_min: u16) -> Plan {
         let first_step = before.first_step + u64::from(before.steps);
         let counts = if self.has_fragments() { &[1, 2, 4, SLICES][..] } else { &[1] };
         let next =
@@ -185,7 +194,9 @@ impl Planner<'_> {
         });
         let choices = |plan: Plan| {
             let waiting = (plan.fragment.count() == 1).then(|| self.waiting(plan, senders));
-            waiting.into_iter().chain(self.sparse.overlap.then(|| self.overlapped(plan, senders)))
+            waiting
+                .into_iter()
+                .chain(self.sparse.overlap.then(|| self.overlapped(plan, senders, period_min)))
         };
         let choices = plans.filter(is_worthwhile).flat_map(choices);
         choices.min_by(|a, b| a.cost.total_cmp(&b.cost)).map_or(next(1), |best| best.plan)
@@ -252,7 +263,7 @@ impl Planner<'_> {
     }
 
     /// The choice in which members train on.
-    fn overlapped(&self, plan: Plan, senders: usize) -> Choice {
+    fn overlapped(&self, plan: Plan, senders: usize, period_min: u16) -> Choice {
         let (fit, count) = (&self.sparse.fit, f64::from(plan.fragment.count()));
         // A member notices a result only after the step that it is in.
         let delay = self.exchange_s(&plan) / f64::from(plan.timing.step_s) + 0.5;
@@ -262,8 +273,8 @@ impl Planner<'_> {
             steps.max(self.steps_min().into())
         };
         let usual = fewest(self.sparse.local_steps);
-        let may_be_shorter = fit.period_min > 0 && self.has_fragments();
-        let least = if may_be_shorter { fewest(fit.period_min).min(usual) } else { usual };
+        let may_be_shorter = period_min > 0 && self.has_fragments();
+        let least = if may_be_shorter { fewest(period_min).min(usual) } else { usual };
         // A round goes on until its result is there anyway, but one that is planned too long leaves
         // the links idle.
         let whole_steps = if may_be_shorter { delay.floor() } else { delay.round() };
@@ -440,12 +451,13 @@ pub(super) mod tests {
             ..Sparse::new(vec![115_000], 600, false)
         };
         let planner = planner(&sparse);
-        let [fast, slow, crawling] = [3.6e6, 36e3, 1e3].map(|bytes_per_s| {
+        let [free, fast, slow, crawling] = [3.6e6, 500e3, 36e3, 1e3].map(|bytes_per_s| {
             let byte_s = 3.0 / bytes_per_s;
             let timing = Timing { step_s: 0.12, latency_s: 640.0 * byte_s, byte_s };
             planner.next(&planner.first(1, 4), timing, 4)
         });
-        assert_eq!((fast.period(), fast.group_log2), (2, 2));
+        assert_eq!((free.period(), free.group_log2), (4, 2));
+        assert_eq!((fast.period(), fast.group_log2), (2, 3));
         assert_eq!((slow.period(), slow.group_log2), (4, 5));
         assert!(!slow.is_too_slow && crawling.is_too_slow);
     }

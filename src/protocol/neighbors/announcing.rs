@@ -20,15 +20,16 @@ pub(super) struct Announcing {
 
 impl Announcing {
     /// Whether this list is to be sent now, when the clock of the edge has fired.
-    pub(super) fn sends(&mut self, present: Vec<NodeId>, now: Time) -> bool {
+    pub(super) fn sends(&mut self, present: Vec<NodeId>, pause_min: Time, now: Time) -> bool {
         if present != self.present {
             (self.present, self.repeats) = (present, 0);
         }
-        if self.repeats >= REPEATS && now < self.due {
+        if self.repeats > 0 && now < self.due {
             self.has_slowed = true;
             return false;
         }
-        (self.repeats, self.due) = (self.repeats.saturating_add(1), now + PAUSE);
+        self.repeats = self.repeats.saturating_add(1);
+        self.due = now + if self.repeats < REPEATS { pause_min } else { PAUSE };
         true
     }
 
@@ -49,9 +50,18 @@ mod tests {
         let present = |count| (0..count).map(|node| Keys::simulated(node).id()).collect();
         let mut announcing = Announcing::default();
         let minute = (0..600).map(|tick| Time::from_millis(100 * tick));
-        assert_eq!(minute.filter(|now| announcing.sends(present(2), *now)).count(), 32 + 18);
+        assert_eq!(
+            minute.filter(|now| announcing.sends(present(2), Time::ZERO, *now)).count(),
+            32 + 18
+        );
         let now = Time::from_millis(60_000);
-        assert!(!announcing.sends(present(2), now) && announcing.sends(present(3), now));
+        assert!(
+            !announcing.sends(present(2), Time::ZERO, now)
+                && announcing.sends(present(3), Time::ZERO, now)
+        );
         assert!(announcing.end() && !announcing.end(), "the founders are told once");
+        let pause = Time::from_millis(1_000);
+        let seconds = (0..30).map(|tick| Time::from_millis(100 * tick));
+        assert_eq!(seconds.filter(|now| announcing.sends(present(2), pause, *now)).count(), 3);
     }
 }

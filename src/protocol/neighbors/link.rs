@@ -259,11 +259,12 @@ impl Link {
 
     /// Whether the hello is to be sent again now. A hello has the whole manifest, and a visitor that only downloads never answers it.
     /// So after a few repetitions the pauses double, from 0.1 s to 12.8 s.
-    pub(super) fn repeats_hello(&mut self, now: Time) -> bool {
+    pub(super) fn repeats_hello(&mut self, pause_min: Time, now: Time) -> bool {
         let (count, due) = self.hellos;
         if now >= due {
             let pause_ms = count.checked_sub(4).map_or(0, |doublings| 100 << doublings.min(7));
-            self.hellos = (count.saturating_add(1), now + Time::from_millis(pause_ms));
+            self.hellos =
+                (count.saturating_add(1), now + Time::from_millis(pause_ms).max(pause_min));
         }
         now >= due
     }

@@ -188,13 +188,14 @@ impl Neighbors {
         let link = self.link_mut(peer);
         link.exchanges.wait(rate, now);
         if !link.is_greeted() {
-            if link.repeats_hello(now) {
+            if link.repeats_hello(run.config.repeat_pause_min, now) {
                 self.send_hello(run, deciding.start(run), peer, true, out);
             }
             return false;
         }
         if let Some(present) = deciding.present(now) {
-            if link.announcing.sends(present.iter().map(|node| node.id).collect(), now) {
+            let ids = present.iter().map(|node| node.id).collect();
+            if link.announcing.sends(ids, run.config.repeat_pause_min, now) {
                 self.send_frame(peer, &Frame::Start { present, founding: None }, out);
             }
             return false;

@@ -140,6 +140,7 @@ pub(super) async fn set_up(
         log: source,
         catch_up: part.catch_up,
         up_limit_bytes_per_s: limits.sent_per_s,
+        repeat_pause_min: Time::from_millis(1_000),
         model_wait: Time::from_millis(1_000),
         ..protocol_config(args, &part, &identity, file.run.method)?
     };
