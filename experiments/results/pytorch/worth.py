@@ -10,7 +10,6 @@ import re
 import subprocess
 import sys
 import tempfile
-import tomllib
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 from subprocess import DEVNULL, PIPE
@@ -68,9 +67,10 @@ def write_run(file: Path, flags: list[str], script: list[str]) -> None:
     init = [args.program, "init", f"--out={file}", *flags, "--", *script]
     subprocess.run(init, stdout=DEVNULL, stderr=DEVNULL, check=True)
     text = file.read_text()
-    fit = tomllib.loads(text)["run"]["sparse"]["fit"] | tomllib.loads(args.fit.replace(",", "\n"))
+    (usual,) = re.findall(r"fit = \{(.*?)\}", text)
+    fit = dict(re.findall(r"(\w+) ?= ?([^, ]+)", f"{usual},{args.fit}"))
     table = ", ".join(f"{key} = {value}" for key, value in fit.items())
-    file.write_text(re.sub(r"fit = \{.*?\}", f"fit = {{ {table} }}", text))
+    file.write_text(text.replace(usual, table))
 
 
 def together(count: int, flags: list[str], rule: list[str], uplink: int, script: list[str]) -> str:
