@@ -10,7 +10,7 @@ use crate::protocol::rules::MethodRules;
 /// because of other frames, or lost ones.
 const GOSSIP_BYTES: f64 = 2048.0;
 
-/// The bytes that go to a neighbor beside a pushed record: a commitment, two votes and headers.
+/// The overhead per pushed record and neighbor, in bytes: a commitment, two votes and headers.
 const DIRECT_BYTES: f64 = 640.0;
 
 /// The times of a round's exchange, in seconds.
