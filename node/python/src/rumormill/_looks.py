@@ -104,9 +104,7 @@ class Looks:
             own, shown = own.to(now.dtype), shown.to(now.dtype)
             if place < parameters or is_load:
                 if not torch.equal(now, shown):
-                    # A small write, such as a decay, also applies to the member's own steps.
-                    written = now if is_load else torch.where(now == 0, now, own + (now - shown))
-                    own = torch.where(now == shown, own, written)
+                    own = torch.where(now == shown, own, now) if is_load else with_write(own, shown, now)
             elif now.dtype == torch.int64:
                 # The next step's forward pass has counted its minibatch.
                 own = own + (now - shown)
@@ -114,6 +112,15 @@ class Looks:
         torch.clear_autocast_cache()
         self.forget()
         self.writes.note_own()
+
+
+def with_write(own: torch.Tensor, before: torch.Tensor, after: torch.Tensor) -> torch.Tensor:
+    """Applies a small write, such as a decay, to the member's own weights. What it has set to zero becomes zero."""
+    moved = own + (after - before)
+    # Masks take several times as long as sums.
+    if after.abs().amin() > 0 and moved.sum().isfinite():
+        return moved
+    return torch.where(after == before, own, torch.where(after == 0, after, moved))
 
 
 class Lines:

@@ -42,8 +42,9 @@ def sampled(tensor: torch.Tensor) -> torch.Tensor:
     value = local(tensor.data)
     if not value.is_contiguous():
         return value.as_strided((min(len(value), SAMPLED),), value.stride()[:1])
-    apart = value.numel() // SAMPLED | 1
-    return value.as_strided((value.numel() // apart,), (apart,))
+    size = value.numel()
+    apart = size // SAMPLED | 1
+    return value.as_strided((size // apart,), (apart,))
 
 
 def assign(value: Any, numbers: torch.Tensor) -> None:

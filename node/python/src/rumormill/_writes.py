@@ -4,6 +4,7 @@ PyTorch counts a tensor's writes, but not those through `data`. So a sample of t
 It stays on the device, and is read only when the script looks at its model or may have begun anew.
 """
 
+import math
 import operator
 
 import torch
@@ -16,6 +17,8 @@ from ._weights import Weights
 TENSORS = 32
 # A write is a reset if it moves the weights by this part of the way that they have come.
 RESET = 0.9
+# A write through `data` is usual up to this multiple of the one before the last step.
+USUAL_JUMP = 2
 
 
 class Writes:
@@ -27,6 +30,8 @@ class Writes:
         self.versions: list[int] = []
         # The writes that PyTorch has counted before the last step. The same ones again are its method.
         self.habit: list[int] = []
+        # How far writes before the last step have moved the first sampled tensor.
+        self.jump = 0.0
         self.begin()
 
     def begin(self) -> None:
@@ -54,11 +59,20 @@ class Writes:
         return (written := self.written()) != self.habit and any(written)
 
     def is_likely(self) -> bool:
-        """Whether there is a sign of a write that costs no wait. On a CPU, that is also one through `data`."""
+        """Whether there is a sign of a reset that costs no wait. On a CPU, that is also a write through `data`."""
         if self.is_counted():
             return True
         view = self.view(self.names[0])
-        return view.is_cpu and self.last[0].is_cpu and not torch.equal(view, self.last[0][: len(view)])
+        if not (view.is_cpu and self.last[0].is_cpu):
+            return False
+        # For so few numbers, lists are faster than tensors.
+        now = real(view).tolist()
+        last = real(self.last[0])[: len(now)].tolist()
+        jump = math.dist(now, last) if len(now) == len(last) else math.inf
+        # Some scripts write a little in each step, such as a clamp or a decay.
+        is_usual = jump <= USUAL_JUMP * self.jump < math.inf
+        self.jump = jump
+        return not is_usual
 
     def is_load(self) -> bool:
         """Whether it has counted one for most tensors, as after `load_state_dict`. Their values may be the same."""
