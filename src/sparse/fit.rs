@@ -58,8 +58,8 @@ fit! {
     delay_staleness: f64 = 1.0, 0.0..=1000.0;
     /// With overlap, a member takes up to this multiple of a round's steps while its record travels. Then it waits.
     ahead_rounds: f64 = 3.0, 0.0..=1000.0;
-    /// With overlap, a script's fragment is sent again after as few as this number of steps, or
-    /// twice as many with dense groups. With 0, that is `local_steps`.
+    /// With overlap, a script's fragment is sent again after as few as this number of steps, if its
+    /// groups are not dense. With 0, and with dense groups, the fewest are `local_steps`.
     period_min: u16 = 0, 0.0..=1024.0;
     /// A script's record looks ahead by at most this multiple of the cosine between its successive pseudo-gradients.
     lookahead: f64 = 0.0, 0.0..=4.0;
@@ -172,7 +172,7 @@ impl Fit {
     /// The numbers of a new run of scripts that train on while records travel. Their rounds are as short as the links allow.
     pub fn of_scripts() -> Fit {
         Fit {
-            period_min: 2,
+            period_min: 4,
             lookahead: 1.0,
             overshoot_decay: 2.0,
             direct_neighbors_max: 16,

@@ -9,6 +9,8 @@
 //! (H + τ) · (1 + (G/48)²)        groups of 32 cost as much as 1.4 times the steps
 //! ```
 //!
+//! In runs of scripts, rounds are as long as their delay, so only `H` counts.
+//!
 //! `τ` is at most `H/2`. A result that comes a whole `H` late would make the members oscillate.
 
 use bincode::{Decode, Encode};
@@ -168,9 +170,12 @@ impl Planner<'_> {
     pub fn next(&self, before: &Plan, timing: Timing, senders: usize) -> Plan {
         let fit = &self.sparse.fit;
         let plan = self.cheapest(before, timing, senders, fit.period_min);
-        // Dense records learn less in the shortest rounds than in ones that are twice as long.
+        // Dense records learn less in the shortest rounds.
         let is_dense = plan.group_log2 <= fit.dense_group_log2;
-        if is_dense { self.cheapest(before, timing, senders, 2 * fit.period_min) } else { plan }
+        if is_dense && fit.period_min > 0 {
+            return self.cheapest(before, timing, senders, self.sparse.local_steps);
+        }
+        plan
     }
 
     /// The best plan with this [`Fit::period_min`].
@@ -451,13 +456,13 @@ pub(super) mod tests {
             ..Sparse::new(vec![115_000], 600, false)
         };
         let planner = planner(&sparse);
-        let [free, fast, slow, crawling] = [3.6e6, 500e3, 36e3, 1e3].map(|bytes_per_s| {
+        let [free, fast, slow, crawling] = [3.6e6, 120e3, 36e3, 1e3].map(|bytes_per_s| {
             let byte_s = 3.0 / bytes_per_s;
             let timing = Timing { step_s: 0.12, latency_s: 640.0 * byte_s, byte_s };
             planner.next(&planner.first(1, 4), timing, 4)
         });
         assert_eq!((free.period(), free.group_log2), (4, 2));
-        assert_eq!((fast.period(), fast.group_log2), (2, 3));
+        assert_eq!((fast.period(), fast.group_log2), (4, 3));
         assert_eq!((slow.period(), slow.group_log2), (4, 5));
         assert!(!slow.is_too_slow && crawling.is_too_slow);
     }

@@ -108,3 +108,27 @@ fn a_member_that_restarts_trains_again_at_once() {
     let restarted = network.protocol(2);
     assert!(restarted.stats().backward > 0, "{:?}", restarted.training().stalled());
 }
+
+#[test]
+fn a_member_plans_for_its_upload_limit_while_its_friend_misses_the_rounds() {
+    const LIMIT: f64 = 4e3;
+    let tensors = vec![100_000];
+    let sparse = Sparse::new(tensors.clone(), 600, false);
+    let manifest =
+        Manifest { founders: founders(0..2), ..Manifest::template() }.with_sparse(sparse);
+    let config = |node: u8| Config {
+        clock_seed: [node + 1; 32],
+        up_limit_bytes_per_s: Some(LIMIT),
+        ..Config::default()
+    };
+    let configs = (0..2).map(config).collect();
+    let link = LinkModel { upload: LIMIT, ..LinkModel::default() };
+    let trainer = Bookkeeper { tensors, ..Bookkeeper::new(2) };
+    let mut network = Simulation::new(manifest, configs, vec![(0, 1)], link, 1, trainer);
+    network.nodes[0].set_step_time(Time::from_millis(100));
+    network.nodes[1].set_step_time(Time::from_millis(3_600_000));
+    network.start_all();
+    network.run(Time::from_millis(600_000));
+    let plan = network.protocol(0).state().last_plan().unwrap();
+    assert!(f64::from(plan.timing.byte_s) > 0.9 / LIMIT && plan.group_log2 >= 5, "{plan:?}");
+}

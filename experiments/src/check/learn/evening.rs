@@ -118,8 +118,9 @@ pub(super) fn honest_row(seed: u64, args: &VariationArgs) -> Row {
     let Checked { members, faults } = evening.check();
     let counted = |own: &Outcome| own.counted as f64 / own.taken.max(1) as f64;
     let counted = members.iter().filter(|own| own.taken > 0).map(counted).fold(1.0, f64::min);
+    // These stay NaN if no member has kept a model.
     let [below, time] = [0, 1]
-        .map(|at| members.iter().filter_map(|own| Some(own.kept?[at])).fold(f64::MIN, f64::max));
+        .map(|at| members.iter().filter_map(|own| Some(own.kept?[at])).fold(f64::NAN, f64::max));
     let line = format!(
         "{seed},{},{},{counted:.2},{time:.2},{below:.2},{}",
         members.len(),

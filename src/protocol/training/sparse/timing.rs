@@ -46,7 +46,9 @@ impl Observed {
         took_s.sort_by(f64::total_cmp);
         let me = node.deciding.origin(&node.run.me);
         let has_sent = named.iter().any(|(origin, _)| Some(*origin) == me);
-        let others = if has_sent { named.len() - 1 } else { 0 };
+        // A friend that has missed the round needs the record, too. If its time did not count,
+        // records would grow until that friend could never catch up.
+        let others = if has_sent { (named.len() - 1).max(1) } else { 0 };
         let copies = others.min(node.neighbors.greeted().count()) as f64;
         Some(Observed {
             record_len: settings.sparse().record_len.into(),
