@@ -61,7 +61,8 @@ fit! {
     /// With overlap, a script's fragment is sent again after as few as this number of steps, if its
     /// groups are not dense. With 0, and with dense groups, the fewest are `local_steps`.
     period_min: u16 = 0, 0.0..=1024.0;
-    /// A script's record looks ahead by at most this multiple of the cosine between its successive pseudo-gradients.
+    /// A script's record looks ahead by at most this multiple of the cosine between its successive
+    /// pseudo-gradients.
     lookahead: f64 = 0.0, 0.0..=4.0;
     /// A node with a link to every member, and with up to this number of neighbors, gets votes and
     /// small records from their authors without asking. With 0, all news is gossiped.
@@ -124,7 +125,7 @@ fit! {
     residual_decay: f64 = 0.97, 0.0..=1.0;
     /// The others' records deliver a part of a script's residual, so it loses this multiple of
     /// `(N^p − 1) / G` at each cut, if that is more than `residual_decay` takes. Its own part
-    /// falls with that.
+    /// falls with that. This applies to groups of 16 or more.
     overshoot_decay: f64 = 0.0, 0.0..=128.0;
     /// The part of the residual that a built-in model keeps in its weights. With none, it would learn the same again in each round.
     own_part: f64 = 0.6, 0.0..=1.0;
@@ -169,7 +170,8 @@ impl Fit {
         keys.into_iter().filter_map(|(key, is_set)| is_set.then_some(key)).collect()
     }
 
-    /// The numbers of a new run of scripts that train on while records travel. Their rounds are as short as the links allow.
+    /// The numbers of a new run of scripts that train on while records travel. Their rounds are as
+    /// short as the links allow.
     pub fn of_scripts() -> Fit {
         Fit {
             period_min: 4,

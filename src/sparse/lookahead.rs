@@ -1,15 +1,16 @@
 //! A record also carries the steps that its member is about to take.
 //!
-//! The others hear of a step only some steps later. With momentum, a member's next steps resemble its last ones, so it can send them
-//! early:
+//! The others hear of a step only some steps later. With momentum, a member's next steps resemble
+//! its last ones, so it can send them early:
 //!
 //! ```text
 //! record   ← top-1 of (residual + lead · pseudo-gradient)
-//! residual ← residual − record                                 so the member owes what it has sent ahead
+//! residual ← residual − record                so the member owes what it has sent ahead
 //! ```
 //!
-//! `lead` covers the record's delay, but only as far as successive pseudo-gradients resemble each other. The residual corrects what
-//! was wrong. Nobody else has to know about this, and it needs nothing from the script.
+//! `lead` covers the record's delay, but only as far as successive pseudo-gradients resemble each
+//! other. The residual corrects what was wrong. Nobody else has to know about this, and it needs
+//! nothing from the script.
 
 use std::collections::BTreeMap;
 
@@ -49,7 +50,8 @@ impl Lookahead {
 
     /// Ends the cut, and returns what its record sends ahead. That is empty if there is nothing.
     ///
-    /// `delay` is the record's delay, as a part of the steps in the pseudo-gradient. `caution` multiplies the resemblance.
+    /// `delay` is the record's delay, as a part of the steps in the pseudo-gradient. `caution`
+    /// multiplies the resemblance.
     pub(super) fn end(&mut self, fragment: Fragment, delay: f32, caution: f32) -> Vec<f32> {
         let Some(mut steps) = self.collected.take() else { return Vec::new() };
         let stride = (steps.len() / SAMPLE_LEN) | 1;

@@ -9,6 +9,10 @@ use super::fit::Fit;
 /// The others' records deliver at most this part of a residual in one round.
 const DELIVERED_MAX: f64 = 0.15;
 
+/// With smaller groups than these, a member soon sends its residual itself. A faster decay then
+/// only shortens its steps, and PPO learns less.
+const GROUP_LOG2_MIN: u8 = 4;
+
 /// The own part falls by this multiple of the added decay, and by at most this part of itself.
 /// Fitted to a small GPT with four members.
 const OWN_PER_DECAY: f64 = 2.5;
@@ -27,6 +31,7 @@ impl Retention {
     /// The factors if records count `overshoot` times their share. A record has one number of each
     /// group, so it delivers less with large groups.
     pub(super) fn new(fit: &Fit, overshoot: f64, group_log2: u8) -> Retention {
+        let overshoot = if group_log2 < GROUP_LOG2_MIN { 1.0 } else { overshoot };
         let delivered = fit.overshoot_decay * (overshoot - 1.0) / f64::from(1_u32 << group_log2);
         let decay = fit.residual_decay.min(1.0 - delivered.min(DELIVERED_MAX));
         let own_loss = OWN_PER_DECAY * (fit.residual_decay - decay);
@@ -46,7 +51,8 @@ mod tests {
             ("two members", 1.68, 5, [96.0, 77.0]),
             ("four members", 2.83, 5, [89.0, 60.0]),
             ("four members with few bytes", 2.83, 7, [97.0, 80.0]),
-            ("four members with many bytes", 2.83, 3, [85.0, 60.0]),
+            ("four members with more bytes", 2.83, 4, [85.0, 60.0]),
+            ("four members with many bytes", 2.83, 3, [97.0, 80.0]),
         ] {
             let kept = Retention::new(&Fit::of_scripts(), overshoot, group_log2);
             let found = [kept.decay, kept.own_part].map(|part| (100.0 * part).round());
