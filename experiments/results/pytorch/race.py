@@ -30,18 +30,6 @@ PADDED = """    due = max(due, time.monotonic() - 3 * {step_s}) + {step_s}
         print("began", flush=True)
 """
 END = 'print(f"longest step() {max(stalls[1:-1]):.2f} s, all {sum(stalls[1:]):.1f} s")\n'
-# The first member keeps the agreed weights now and then, and evaluates them after the run.
-KEEP = """    if (step + 1) % 100 == 0:
-        seconds = {alone_s} * (step + 1) or time.monotonic() - began
-        kept.append((seconds, __import__("copy").deepcopy(model.state_dict())))
-"""
-CURVE = """
-with torch.no_grad(), open({file!r}, "a") as file:
-    plain = GPT(len(letters), args.width, args.layers)
-    for seconds, weights in kept:
-        plain.load_state_dict(weights)
-        print(f"{name},{{seconds:.0f}},{{plain(test):.4f}}", file=file)
-"""
 TORCHFT = """
 import socket, torchft, torchft.coordination, torchft.local_sgd
 if {member} == 0:
@@ -81,7 +69,6 @@ for name, default, meaning in [
     ("liars", 0, "so many of the last members climb the loss"),
     ("outage", "", "HOSTS,FROM,TO: the first HOSTS reach nobody, from one second of the run to another"),
     ("batches", 1, "alone: the minibatches of a step, as in data-parallel training with so many machines"),
-    ("curve", "", "FILE,NAME: adds lines with this name, seconds and the held-out loss to a file"),
     ("every", 400, "torchft: the steps between two exchanges of a fragment"),
     ("outer", "0.8, 0.7", "torchft: the outer learning rate and momentum"),
     ("alpha", 0.5, "torchft: the part of its own weights that a member keeps"),
@@ -96,18 +83,14 @@ def start(member: int, folder: str, *before: str) -> subprocess.Popen[str]:
     # One machine need not wait: its time follows from its steps.
     alone_s = args.step_s * (args.tool == "alone")
     padded = PADDED.format(step_s=args.step_s * (args.slowdown if member == members - 1 else 1) - alone_s)
-    end = END
-    if args.curve and member == 0:
-        file, name = args.curve.split(",")
-        padded, end = padded + KEEP.format(alone_s=alone_s), end + CURVE.format(file=file, name=name)
-    source = EXAMPLE.read_text().replace(LOOP, f"{setup}due, stalls, kept = 0, [], []\n{LOOP}").replace(STEP, padded)
+    source = EXAMPLE.read_text().replace(LOOP, f"{setup}due, stalls = 0, []\n{LOOP}").replace(STEP, padded)
     source = source.replace("(BATCH,)", f"({args.batches} * BATCH,)")
     if member >= members - args.liars:
         source = source.replace("loss.backward()", "(-loss).backward()")
     if args.slowdown > 1 and member == members - 1:
         source = source.replace(LOOP, f"{LOOP}\n    if step and rumormill.member().is_finished: break")
         source = source.replace("import torch\n", "import rumormill, torch\n")
-    Path(folder, f"{member}.py").write_text(source + end)
+    Path(folder, f"{member}.py").write_text(source + END)
     # A GPU would take these steps, so they must not delay the nodes.
     script = [
         "nice",
