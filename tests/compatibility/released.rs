@@ -47,6 +47,13 @@
 //! |---|---|
 //! | `spsa` | `--data rows.csv --method spsa --members 4` |
 //! | `rows` | `--shards own --data 1.csv --summary FILE --admission open` |
+//!
+//! `fixtures/released/0.6.0` has an `expected.txt`, too. Its runs have `--members 2`:
+//!
+//! | folder | flags of `init` |
+//! |---|---|
+//! | `script` | `-- python3 client.py 0.02`, with short rounds and direct delivery |
+//! | `box` | `--minimize start.csv --evaluations 1000000 -- python3 bowl.py`, with bounds |
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::Permissions;
@@ -64,9 +71,9 @@ const FLAGS: &str = "--json --no-mdns --no-page --timeout 110 --listen 127.0.0.1
 
 /// What each release offered: flags by command, routes, metrics, Python functions, and the keys of `local --json` and of `run.toml`.
 /// From 0.4.0 on, they have only what is new.
-fn interfaces() -> [Value; 7] {
+fn interfaces() -> [Value; 8] {
     let read = |version: &str| std::fs::read(fixture(version).join("interface.json")).unwrap();
-    ["36c5655", "0.2.0", "0.3.0", "0.4.0", "4d73954", "0.5.0", "dae79ac"]
+    ["36c5655", "0.2.0", "0.3.0", "0.4.0", "4d73954", "0.5.0", "dae79ac", "0.6.0"]
         .map(|version| serde_json::from_slice(&read(version)).unwrap())
 }
 
@@ -239,6 +246,12 @@ fn the_unfinished_runs_of_0_5_0_verify_and_go_on() {
 #[test]
 fn small_unfinished_runs_of_0_5_0_verify_and_go_on() {
     verify_and_go_on(&fixture("dae79ac"), &["rows", "spsa"]);
+}
+
+#[test]
+#[ignore = "tools: needs Python"]
+fn small_unfinished_runs_of_0_6_0_verify_and_go_on() {
+    verify_and_go_on(&fixture("0.6.0"), &["box", "script"]);
 }
 
 /// Each of these endless runs must have the history that its release has computed, and go on for

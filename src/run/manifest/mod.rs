@@ -32,7 +32,7 @@ use crate::run::failure::Baseline;
 use crate::run::{guard, stopping};
 use crate::sparse::settings::Sparse;
 
-/// The version of protocol and manifest. `ARCHITECTURE.md` has the rules that each version has brought.
+/// The version of protocol and manifest. `ARCHITECTURE.md` lists the version of each release.
 pub const PROTOCOL_VERSION: u16 = 23;
 
 /// The version of release 0.1.0.

@@ -1,4 +1,5 @@
-//! Pins the rules of protocols 20 to 22 by whole simulated runs. The digests are the ones that releases 0.3.0 to 0.5.0 compute.
+//! Pins the rules of protocols 20 to 23 by whole simulated runs. The digests are the ones that
+//! releases 0.3.0 to 0.6.0 compute.
 //!
 //! A soak compares nodes of one build, so it cannot notice a changed rule. Here, any change of a plan, a weight, a verdict or an
 //! encoding gives another digest. Such a change needs a new protocol version, or a setting in the manifest.
@@ -117,7 +118,8 @@ impl Case {
 fn pinned(case: &str) -> &'static str {
     let lines = concat!(
         include_str!("../../../tests/fixtures/released/4d73954/simulated.txt"),
-        include_str!("../../../tests/fixtures/released/0.5.0/simulated.txt")
+        include_str!("../../../tests/fixtures/released/0.5.0/simulated.txt"),
+        include_str!("../../../tests/fixtures/released/0.6.0/simulated.txt")
     )
     .lines();
     lines.filter_map(|line| line.split_once(' ')).find(|line| line.0 == case).expect(case).1
@@ -357,5 +359,26 @@ fn protocol_22_with_the_subspace_method() {
     assert_eq!(
         case.digests(|event| matches!(event, Event::Convicted { .. })),
         pinned("protocol_22_with_the_subspace_method")
+    );
+}
+
+#[test]
+#[ignore = "longer: takes a few seconds"]
+fn protocol_23_with_short_rounds_direct_delivery_and_a_liar() {
+    let mut case = Case {
+        lies: &[FaultKind::SignFlip],
+        upload: 3e6,
+        ..Case::sparse(4, [140_000, 300], 400, json!({"version": 23, "rounds": 80}))
+    };
+    let sparse = &mut case.settings["sparse"];
+    sparse["overlap"] = true.into();
+    sparse["local_steps"] = 5.into();
+    sparse["fit"] = json!({
+        "period_min": 4, "direct_neighbors_max": 16, "delay_staleness": 0.0,
+        "paying_stalenesses": 9.0, "dense_power_8_max": 0,
+    });
+    assert_eq!(
+        case.digests(|event| matches!(event, Event::Suspected { .. })),
+        pinned("protocol_23_with_short_rounds_direct_delivery_and_a_liar")
     );
 }
