@@ -169,6 +169,16 @@ def clamp_and_reset(model, optimizer):
                     value.clamp_(-0.1, 0.1)
 
 
+def decay_and_reset_by_data(model, optimizer):
+    for _ in range(2):
+        for value in model.parameters():
+            value.data.normal_(0, 0.2)
+        for _ in range(30):
+            habits.take_step(model, optimizer, *habits.draw(16))
+            for value in model.parameters():
+                value.data.mul_(0.999)
+
+
 def optimizer_per_epoch(model, _):
     for _ in range(3):
         optimizer = torch.optim.SGD(model.parameters(), 0.1)
@@ -197,7 +207,14 @@ def two_within_one(model, _):
 
 @pytest.mark.parametrize(
     ("script", "trainings"),
-    [(fold_by_data, 2), (clamp_and_reset, 2), (optimizer_per_epoch, 1), (outside_parameter, 1), (two_within_one, 1)],
+    [
+        (fold_by_data, 2),
+        (clamp_and_reset, 2),
+        (decay_and_reset_by_data, 2),
+        (optimizer_per_epoch, 1),
+        (outside_parameter, 1),
+        (two_within_one, 1),
+    ],
 )
 def test_only_a_reset_ends_the_training_of_one_model(script, trainings, capsys):
     model = habits.make_model()
