@@ -159,20 +159,29 @@ fn ctrl_c_keeps_the_finished_runs_and_the_same_command_goes_on() {
     assert_eq!(read(&home, "study/runs.csv"), read(&home, "whole/runs.csv"));
 }
 
+fn assert_both_verdicts(case: &str, grade: &str) {
+    let home = Home::empty();
+    let line = format!("study --model softmax --seeds 1 --json {case}");
+    assert_eq!(home.run(&line, 0).json()["grade"], grade, "{case}");
+    usually(home.run(&format!("{line} --real"), 0).json()["grade"] == grade);
+}
+
 #[test]
 #[ignore = "processes: takes long"]
-fn sockets_give_the_simulators_verdict() {
-    let home = Home::empty();
-    for (case, grade) in [
-        ("--nodes 7 --faulty 2:sign-flip", "holds"),
-        ("--nodes 7 --family complete --faulty 2:scaled-sign-flip --method subspace", "holds"),
-        ("--nodes 4 --family complete --faulty 1:sign-flip --method sparse", "holds"),
-        ("--nodes 4 --family complete --faulty 1:equivocation", "holds"),
-        ("--nodes 7 --family complete --faulty 4:scaled-sign-flip", "fails"),
-        ("--nodes 4 --family star --faulty @0:silent", "fails"),
+fn sockets_give_the_simulators_verdict_if_the_defense_holds() {
+    for case in [
+        "--nodes 7 --faulty 2:sign-flip",
+        "--nodes 7 --family complete --faulty 2:scaled-sign-flip --method subspace",
+        "--nodes 4 --family complete --faulty 1:sign-flip --method sparse",
+        "--nodes 4 --family complete --faulty 1:equivocation",
     ] {
-        let line = format!("study --model softmax --seeds 1 --json {case}");
-        assert_eq!(home.run(&line, 0).json()["grade"], grade, "{case}");
-        usually(home.run(&format!("{line} --real"), 0).json()["grade"] == grade);
+        assert_both_verdicts(case, "holds");
     }
+}
+
+#[test]
+#[ignore = "processes: takes long"]
+fn sockets_give_the_simulators_verdict_if_the_defense_fails() {
+    assert_both_verdicts("--nodes 7 --family complete --faulty 4:scaled-sign-flip", "fails");
+    assert_both_verdicts("--nodes 4 --family star --faulty @0:silent", "fails");
 }
