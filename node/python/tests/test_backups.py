@@ -117,6 +117,15 @@ def test_a_long_round_of_the_plan_is_copied_only_if_its_members_were_uneven(even
     assert backups() == copies
 
 
+@pytest.mark.parametrize(("evenness", "copies"), [(1, 0), (0.25, 1)])
+def test_a_long_last_round_is_copied_if_the_members_were_uneven_before_it(evenness, copies):
+    script = Script(0, start(0), train(0, steps=50, evenness=evenness))
+    script.train(49)
+    script.order({"do": "finish", "offset": 0, "step": 50})
+    script.train(1)
+    assert len(backups()) == copies
+
+
 def test_steps_that_the_run_has_refused_are_saved_before_the_merge_takes_them_out(capsys):
     script = Script(0, start(46, offset=1), ALONE)
     script.train(15)

@@ -35,6 +35,7 @@ fn commands_end_and_lose_no_work_after_any_trouble_in_any_wait() {
 fn nights_that_need_a_rare_rule_pass() {
     for (seed, case) in [
         (363, "a script ends alone while the creator still waits for founders"),
+        (849, "a long last round is averaged with that of a slower member"),
         (984, "the run clips the record of an unusually long round"),
     ] {
         play(seed..seed + 1, ALL_SAFEGUARDS).expect(case);

@@ -263,7 +263,7 @@ impl Process {
                 }
                 if !is_own {
                     self.backups.before_replacing(values);
-                    self.backups.before_merging(values, 1.0);
+                    self.backups.before_merging(values, None);
                 }
                 values.copy_from_slice(&pipe.file[offset..][..values.len()]);
                 self.has_last_model = true;
@@ -303,7 +303,7 @@ impl Process {
             self.backups.before_replacing(values);
         }
         if !order.reset {
-            self.backups.before_merging(values, order.evenness);
+            self.backups.before_merging(values, Some(order.evenness));
         }
         let unsent = order.backlog + if replaces { 0 } else { u64::from(round.taken) };
         self.backups.note_order(step, unsent, Some(usual));
