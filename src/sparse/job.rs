@@ -32,9 +32,6 @@ pub struct Job {
     pub sends: bool,
     /// What became of its last round.
     pub last: LastRecord,
-    /// The smallest [part](super::update::Weight::part) with which a record has counted in that round, if this member's has.
-    /// It is 1 if the members were alike. Otherwise their average may lack much of a member's steps.
-    pub evenness: f32,
     /// The [overshoot](super::outcome::SparseOutcome::overshoot) of its record in the run's last round.
     pub overshoot: f64,
     /// The records of that round, by sender, if this member is to rate them.

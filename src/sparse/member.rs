@@ -207,7 +207,6 @@ pub(super) mod tests {
             learning_rate: 0.0,
             sends: true,
             last: LastRecord::Void,
-            evenness: 1.0,
             overshoot: 1.0,
             rated: Vec::new(),
             ahead: 0,

@@ -118,10 +118,10 @@ def test_a_long_round_of_the_plan_is_copied_only_if_its_members_were_uneven(even
 
 
 @pytest.mark.parametrize(("evenness", "copies"), [(1, 0), (0.25, 1)])
-def test_a_long_last_round_is_copied_if_the_members_were_uneven_before_it(evenness, copies):
-    script = Script(0, start(0), train(0, steps=50, evenness=evenness))
+def test_a_long_last_round_is_copied_only_if_its_members_were_uneven(evenness, copies):
+    script = Script(0, start(0), train(0, steps=50))
     script.train(49)
-    script.order({"do": "finish", "offset": 0, "step": 50})
+    script.order({"do": "finish", "offset": 0, "step": 50, "evenness": evenness})
     script.train(1)
     assert len(backups()) == copies
 

@@ -71,6 +71,8 @@ pub enum Order {
         frozen: u32,
         /// See [`Stream::backlog`].
         backlog: u64,
+        /// See [`Stream::evenness`].
+        evenness: f32,
     },
     /// The run has ended for this script, and its last model is in the file.
     Finish {
@@ -86,6 +88,8 @@ pub enum Order {
         frozen: u32,
         /// See [`Stream::backlog`].
         backlog: u64,
+        /// See [`Stream::evenness`].
+        evenness: f32,
         /// Whether the file has no model, and the script keeps the weights that it has.
         #[serde(skip_serializing_if = "std::ops::Not::not")]
         keeps: bool,
@@ -125,7 +129,9 @@ pub struct Stream {
     /// Whether the merge takes steps out of its weights that the run has refused.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub drops: bool,
-    /// See [`Job::evenness`](crate::sparse::job::Job::evenness).
+    /// The smallest [part](crate::sparse::update::Weight::part) with which a record has counted in
+    /// the round that took the script's last cut. It is 1 if the members were alike. Otherwise
+    /// their average may lack much of the script's steps.
     pub evenness: f32,
     /// Whether it orthogonalizes its steps.
     #[serde(skip_serializing_if = "std::ops::Not::not")]

@@ -5,6 +5,7 @@
 
 mod conflict;
 mod growth;
+mod last_cut;
 mod life;
 mod message;
 mod recovery;
@@ -25,6 +26,7 @@ use crate::sparse::progress::{Pause, Progress};
 use crate::sparse::settings::ENDLESS_STEPS;
 use conflict::Conflict;
 use growth::Growth;
+use last_cut::LastCut;
 use life::{Act, Cue, Life, Round};
 use recovery::Recovery;
 use restart::Newest;
@@ -174,6 +176,7 @@ pub struct ScriptLearner<L> {
     recovery: Recovery,
     conflict: Conflict,
     growth: Growth,
+    last_cut: LastCut,
 }
 
 impl<L: ScriptLink> Replica for ScriptLearner<L> {
@@ -186,6 +189,7 @@ impl<L: ScriptLink> Replica for ScriptLearner<L> {
             if let Change::Sparse { update, .. } = change {
                 self.own.keep_starts(&self.agreed, Some(update.fragment));
                 self.frozen = self.frozen.min(update.fragment.frozen);
+                self.last_cut.note_update(&update.records);
             }
         }
         Change::apply_records(changes, &self.basis, &mut self.agreed, self.threads);
@@ -239,6 +243,7 @@ impl<L: ScriptLink> ScriptLearner<L> {
             recovery: Recovery::new(manifest),
             conflict: Conflict::default(),
             growth: Growth::default(),
+            last_cut: LastCut::default(),
         }
     }
 
@@ -303,7 +308,9 @@ impl<L: ScriptLink> ScriptLearner<L> {
     fn flush(&mut self, job: &Job) -> Option<Trained> {
         let is_behind = own_loop::is_behind(self.earlier_steps + self.steps, job, 0);
         let flushed = self.own.flush(&self.agreed, job, is_behind, &mut self.link);
-        flushed.map_err(|error| self.fail(error)).ok()
+        let trained = flushed.map_err(|error| self.fail(error)).ok()?;
+        self.last_cut.note_sent(trained.record.as_ref());
+        Some(trained)
     }
 
     /// Gives the agreed model to a script that has ended its loop. If that lacks steps of the script, it keeps its own weights.
@@ -315,7 +322,15 @@ impl<L: ScriptLink> ScriptLearner<L> {
             Ok(()) => self.offer(
                 offset,
                 is_own,
-                Order::Release { offset, step, is_common, is_own, frozen, backlog: self.unsent() },
+                Order::Release {
+                    offset,
+                    step,
+                    is_common,
+                    is_own,
+                    frozen,
+                    backlog: self.unsent(),
+                    evenness: self.last_cut.evenness(),
+                },
             ),
             Err(error) => self.fail(error),
         }
@@ -396,6 +411,7 @@ impl<L: ScriptLink> ScriptLearner<L> {
             is_own: true,
             frozen: self.frozen,
             backlog: self.unsent(),
+            evenness: self.last_cut.evenness(),
             keeps: true,
             goes_on,
         });
@@ -422,7 +438,7 @@ impl<L: ScriptLink> ScriptLearner<L> {
             reset,
             backlog: self.unsent(),
             drops: job.last == LastRecord::Refused,
-            evenness: job.evenness,
+            evenness: std::mem::take(&mut self.last_cut).evenness(),
             orthogonalize: self.own.member.orthogonalizes && !job.are_most_behind,
         });
         let (steps, step, member) = (job.steps, job.plan.first_step, job.member);
@@ -492,6 +508,7 @@ impl<L: ScriptLink> ScriptLearner<L> {
             self.follow(Cue::Last(None), open.job.plan.first_step);
         }
         let trained = self.close(&mut open, taken).unwrap_or_else(|| open.skipped());
+        self.last_cut.note_sent(trained.record.as_ref());
         // A script can end a round that the run has left behind.
         if let Some(step) = self.paused_at {
             self.follow(Cue::Paused(Pause { step, is_over: false, knows_exit: false }), step);
@@ -586,6 +603,7 @@ impl<L: ScriptLink> ScriptLearner<L> {
             is_own,
             frozen: self.frozen,
             backlog: self.unsent(),
+            evenness: self.last_cut.evenness(),
             keeps: false,
             goes_on: false,
         };

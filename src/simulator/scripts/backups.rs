@@ -42,8 +42,6 @@ pub(crate) struct Backups {
     /// The steps since the last merge, and the most that its round has planned.
     lead: u64,
     planned: u64,
-    /// That of the last round which has stated one.
-    evenness: Option<f32>,
     /// For the step of each copy from before a merge, the steps that the script takes until it is deleted.
     owed: BTreeMap<u64, u64>,
 }
@@ -110,11 +108,8 @@ impl Backups {
         }
     }
 
-    /// The run's result is about to be merged into these weights. The last result comes without an
-    /// evenness, so that of the round before it counts.
-    pub(super) fn before_merging(&mut self, values: &[f32], evenness: Option<f32>) {
-        self.evenness = evenness.or(self.evenness);
-        let evenness = self.evenness.unwrap_or(1.0);
+    /// The run's result is about to be merged into these weights.
+    pub(super) fn before_merging(&mut self, values: &[f32], evenness: f32) {
         let lead = std::mem::take(&mut self.lead);
         let at_stake =
             if lead > self.planned { lead } else { (lead as f32 * (1.0 - evenness)) as u64 };

@@ -256,14 +256,14 @@ impl Process {
                 self.has_last_model = true;
                 self.is_finished = true;
             }
-            Order::Release { offset, step, is_own, backlog, .. }
-            | Order::Finish { offset, step, is_own, backlog, .. } => {
+            Order::Release { offset, step, is_own, backlog, evenness, .. }
+            | Order::Finish { offset, step, is_own, backlog, evenness, .. } => {
                 if self.round.number > 0 {
                     self.backups.note_order(step, backlog + u64::from(self.round.taken), None);
                 }
                 if !is_own {
                     self.backups.before_replacing(values);
-                    self.backups.before_merging(values, None);
+                    self.backups.before_merging(values, evenness);
                 }
                 values.copy_from_slice(&pipe.file[offset..][..values.len()]);
                 self.has_last_model = true;
@@ -303,7 +303,7 @@ impl Process {
             self.backups.before_replacing(values);
         }
         if !order.reset {
-            self.backups.before_merging(values, Some(order.evenness));
+            self.backups.before_merging(values, order.evenness);
         }
         let unsent = order.backlog + if replaces { 0 } else { u64::from(round.taken) };
         self.backups.note_order(step, unsent, Some(usual));

@@ -118,10 +118,7 @@ class Backup:
         if self.prefix is None or order.get("reset"):
             self.leads.lead = 0
         else:
-            # The last result comes without an evenness, so that of the round before it counts.
-            if order.get("do") not in ("release", "finish"):
-                self.leads.evenness = order.get("evenness", 1.0)
-            self.leads.before_merging(self.step)
+            self.leads.before_merging(self.step, order.get("evenness", 1.0))
 
     def before_dropping(self) -> None:
         """The script frees its model. Its steps may still reach the run, so the user is not told yet."""

@@ -30,8 +30,6 @@ class Leads:
         self.write = write
         # The steps since the last merge, and the most that its round has planned.
         self.lead, self.planned = 0, 0
-        # It is 1 if the members of the last round were alike.
-        self.evenness = 1.0
         self.copies: list[Copy] = []
 
     def note_steps(self, steps: int) -> None:
@@ -43,10 +41,10 @@ class Leads:
                     os.remove(copy.path)
         self.copies = [copy for copy in self.copies if copy.owed > 0]
 
-    def before_merging(self, step: int) -> None:
+    def before_merging(self, step: int, evenness: float) -> None:
         """The weights have reached this step of the run. An average of even members costs none of them much."""
         lead, self.lead = self.lead, 0
-        at_stake = lead if lead > self.planned else int(lead * (1 - self.evenness))
+        at_stake = lead if lead > self.planned else int(lead * (1 - evenness))
         if at_stake > max(LEAD_MIN, step // LEAD_MIN) and (path := self.write(f"ahead-{step}")):
             self.copies.append(Copy(path, at_stake, owed=at_stake))
 

@@ -66,8 +66,6 @@ struct Last {
     step: u64,
     record: Option<BlobId>,
     fate: LastRecord,
-    /// See [`Job::evenness`].
-    evenness: f32,
     /// Whether the round has ended without its record.
     is_late: bool,
 }
@@ -269,7 +267,6 @@ impl Worker {
             step,
             record: None,
             fate: LastRecord::Unsent,
-            evenness: 1.0,
             is_late: false,
         });
         // A script that has paused has only a few old steps, which do no harm.
@@ -364,7 +361,6 @@ impl Worker {
             is_pause_near: self.script.is_pause_near(agreed, round.plan.steps),
             learning_rate: settings.learning_rate,
             sends,
-            evenness: before.as_ref().map_or(1.0, |last| last.evenness),
             overshoot: agreed
                 .state
                 .last()
@@ -571,9 +567,6 @@ impl Worker {
                 Some(*id) == last.record && Some(*origin) == me && weight.counts()
             }) {
                 last.fate = LastRecord::Counted;
-                let weights = counted.iter().map(|(_, _, weight)| weight);
-                let parts = weights.filter(|weight| weight.counts()).map(|weight| weight.part());
-                last.evenness = parts.fold(1.0, f32::min);
             } else if matches!(finding, Some(Finding::Long | Finding::Opposed))
                 && (is_on_time || !run.config.keeps_late_steps)
             {
