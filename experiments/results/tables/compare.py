@@ -62,7 +62,7 @@ LOADERS: dict[str, Callable[[Path], Rows]] = {
 def splits(name: str, data: Path) -> Iterator[tuple[Rows, Rows]]:
     """Three quarters of the rows to train on, and the rest."""
     features, labels = LOADERS[name](data)
-    for seed in range(20 if len(labels) < 2000 else 5):
+    for seed in range(5 if len(labels) < 2000 else 1):
         groups = None if name in REGRESSIONS else labels
         parts = train_test_split(features, labels, test_size=0.25, random_state=seed, stratify=groups)
         # The training rows of SST-2 are overlapping phrases. So other sentences judge.
