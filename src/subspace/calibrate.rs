@@ -36,8 +36,8 @@ const RMSPROP_MARGIN: f64 = 5.0;
 /// Without trials: the length of the first update, which the members then adjust. A guess.
 const USUAL_LENGTH: f64 = 0.05;
 
-/// With RMSProp and without trials: how far a step moves a parameter. See
-/// `experiments/results/pytorch`.
+/// With RMSProp and without trials: how far a step moves a parameter. Programs use this, because a
+/// randomly initialized network learns less with the rate that trials on its base model find.
 const RMSPROP_RATE: f64 = 0.004;
 
 /// Part of the smoothed loss that each trial keeps.
