@@ -53,6 +53,8 @@ impl Tally {
 
     /// No later training undoes a disagreement. But a trial of a search may well diverge.
     pub(crate) fn note_node(&mut self, code: u8) {
+        // A node can end before its first report.
+        self.has_node_started = true;
         if self.node_code != NO_AGREEMENT {
             self.node_code = code;
         }

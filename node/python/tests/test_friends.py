@@ -53,7 +53,8 @@ def test_a_run_says_who_takes_part_and_how_long_it_lasts_and_little_else(person)
     assert re.search(r"step \d+ of 2000, .* \d+ (min|s) left", join.line(" left, "))
     Path("told").touch()
     for said in share.end(), join.end():
-        assert not re.search("height|digest|fragment|MoNNA", said), said
+        # Only the line that names the run's methods may mention MoNNA.
+        assert not re.search("height|digest|fragment|(?<!; defense: )MoNNA", said), said
         assert said.count(" INFO ") <= 14, said
 
 

@@ -135,6 +135,12 @@ fn a_script_that_has_trained_alone_does_not_wait_for_founders_at_its_end() {
 }
 
 #[test]
+fn a_script_in_the_background_restarts_even_if_it_crashes_before_its_nodes_first_report() {
+    let mut story = Story::running(Settings { restarts: Restarts::OnceStarted, ..FOREGROUND });
+    assert_eq!(story.end(1), [Action::Say(Line::Restart { code: 1, pause: seconds(1) })]);
+}
+
+#[test]
 fn a_script_that_catches_a_signal_gets_a_run_for_its_next_training() {
     let mut story = Story::running(FOREGROUND);
     assert_eq!(story.tell(Event::Signal(Signal::Interrupt)), [Action::Forward(Signal::Interrupt)]);
