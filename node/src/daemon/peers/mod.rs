@@ -7,6 +7,7 @@ pub(crate) mod features;
 pub(crate) mod friends;
 pub(crate) mod names;
 pub(crate) mod other_runs;
+mod postponed;
 pub(crate) mod presence;
 pub(crate) mod private_runs;
 
@@ -23,6 +24,7 @@ use tracing::{debug, error, warn};
 use crate::daemon::peers::address_book::AddressBook;
 use crate::daemon::peers::bans::BAN;
 use crate::daemon::peers::budget::Budget;
+use crate::daemon::peers::postponed::Postponed;
 use crate::daemon::peers::private_runs::Door;
 use crate::daemon::sync::DiskResult;
 use crate::net::{
@@ -71,8 +73,8 @@ pub(crate) struct Peers {
     told_refused: BTreeSet<NodeId>,
     offences: BTreeMap<NodeId, u32>,
     budget: Budget,
-    /// Requests of peers that have used up their budget, and when they are answered. One per peer.
-    postponed: BTreeMap<PeerId, (Instant, Vec<u8>, ResponseToken)>,
+    /// Requests of peers that have used up their budget.
+    postponed: Postponed<(Vec<u8>, ResponseToken)>,
     /// Nodes of other runs. This node does not look for them.
     pub(super) other_runs: BTreeSet<NodeId>,
     /// Peers that exchange nothing with this node: relays, other versions and other programs.
@@ -122,7 +124,7 @@ impl Peers {
             links: BTreeMap::new(),
             offences: BTreeMap::new(),
             budget: Budget::default(),
-            postponed: BTreeMap::new(),
+            postponed: Postponed::new(),
             other_runs: BTreeSet::new(),
             refused: BTreeMap::new(),
             sought: BTreeSet::new(),
@@ -267,7 +269,7 @@ impl Peers {
         let Some(node) = node_of(peer) else { return false };
         self.door.forget(&node);
         self.offences.remove(&node);
-        self.postponed.remove(&peer);
+        self.postponed.forget(peer);
         self.links.remove(&node).is_some()
     }
 
@@ -424,16 +426,14 @@ impl Peers {
         if wait.is_zero() {
             return Some((bytes, token));
         }
-        // If the peer asks again in the meantime, its first request gets no answer.
-        self.postponed.insert(peer, (now + wait, bytes, token));
+        self.postponed.push(peer, now + wait, (bytes, token));
         None
     }
 
     /// Takes a postponed request that may be answered by now.
     pub(crate) fn next_postponed(&mut self) -> Option<(PeerId, Vec<u8>, ResponseToken)> {
-        let now = Instant::now();
-        let peer = *self.postponed.iter().find(|(_, (due, ..))| *due <= now)?.0;
-        self.postponed.remove(&peer).map(|(_, bytes, token)| (peer, bytes, token))
+        let (peer, (bytes, token)) = self.postponed.pop_due(Instant::now())?;
+        Some((peer, bytes, token))
     }
 
     pub(crate) fn answer(
