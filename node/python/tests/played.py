@@ -33,6 +33,10 @@ class ScriptFailed(Exception):
         self.code = code
 
 
+class WeightsTooLarge(AssertionError):
+    """The command has exited with 6, because the run could not hold the script's weights."""
+
+
 @dataclass
 class Outcome:
     # What the first script has printed. `err` also has the nodes' lines about scripts.
@@ -65,6 +69,8 @@ def with_real_nodes(script, flags="", nodes=2, is_ruined=False, **variables):
         process.kill()
     if process.returncode not in (0, 6):
         raise ScriptFailed(process.returncode, err)
+    if process.returncode == 6 and "keeps growing beyond ±64" in err.splitlines()[-1]:
+        raise WeightsTooLarge(err)
     assert (process.returncode == 6) == ("has diverged, and has not come down again" in err) == is_ruined, err
     return Outcome(
         out,

@@ -5,12 +5,14 @@ import os
 import subprocess
 import sys
 import time
+from contextlib import suppress
 from pathlib import Path
 
 import habits
 import pytest
 import torch
 from commands import LOOP, LOOP_FILE, NODE, are_equal, end, start, written
+from played import WeightsTooLarge
 from rates import usually
 from safetensors.torch import load_file
 
@@ -96,7 +98,9 @@ def test_a_run_that_diverges_returns_with_a_lower_learning_rate(local):
     assert run.rollbacks > 0
     # Alone or without the watch, the script ends at chance.
     assert are_equal(*saved()) and accuracy(saved()[0]) > 0.9 > 0.25 > max(alone("unstable"))
-    local(script_of("unstable"), FIVE_STEPS, RUMORMILL_WATCH="0")
+    # Whether the diverging weights also outgrow the run is a matter of chance.
+    with suppress(WeightsTooLarge):
+        local(script_of("unstable"), FIVE_STEPS, RUMORMILL_WATCH="0")
     assert accuracy(saved()[0]) < 0.5
 
 
