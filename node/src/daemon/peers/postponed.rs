@@ -61,7 +61,9 @@ mod tests {
 
     #[test]
     fn all_requests_that_a_node_may_have_under_way_are_answered_when_due() {
-        let (mut postponed, peer, now) = (Postponed::new(), PeerId::random(), Instant::now());
+        let mut postponed = Postponed::new();
+        let peer = PeerId::random();
+        let now = Instant::now();
         let requests = Vec::from_iter(0..NetworkConfig::default().requests_max);
         for request in &requests {
             postponed.push(peer, now + SECOND, *request);
@@ -72,7 +74,8 @@ mod tests {
 
     #[test]
     fn a_flood_is_bounded_and_holds_no_other_peer_up() {
-        let (mut postponed, now) = (Postponed::new(), Instant::now());
+        let mut postponed = Postponed::new();
+        let now = Instant::now();
         let [patient, flooding, gone] = [(); 3].map(|()| PeerId::random());
         postponed.push(patient, now, 1);
         postponed.push(gone, now, 2);
