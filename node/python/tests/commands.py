@@ -24,6 +24,9 @@ def start(line, *script, **variables):
 def end(process, code=0):
     try:
         out, err = process.communicate(timeout=150)
+    except subprocess.TimeoutExpired as timeout:
+        print((timeout.stderr or b"").decode(errors="replace"), file=sys.stderr)
+        raise
     finally:
         process.kill()
     assert process.returncode == code, err

@@ -134,6 +134,8 @@ impl Peers {
         let name = peer.to_string();
         self.unreachable.retain(|(about, _)| !about.ends_with(&name));
         let Some(node) = self.neighbor(peer) else { return false };
+        // A refusal holds for one link. A node that was in another run may have moved on to this one.
+        self.refused.remove(&node);
         self.show_ticket(protocol, network, peer);
         if self.admits(protocol, &node) {
             return true;
