@@ -373,3 +373,24 @@ def test_a_number_that_an_import_draws_is_no_unseeded_split(draws, differ, monke
         return Seeds.take_over(0, 0, Group())
 
     assert (hashed(1) != hashed(2)) == differ
+
+
+@pytest.mark.slow
+def test_a_friend_that_begins_the_next_training_a_moment_later_keeps_its_link():
+    source = f"""import os, sys, time; sys.path.append({str(Path(__file__).parent)!r})
+import habits
+habits.fit(habits.make_model(), 100)
+is_friend = len(sys.argv) > 1
+while is_friend and not os.path.exists('a/continued/instance'): time.sleep(0.01)
+habits.fit(habits.make_model(), 200, lambda step: time.sleep(0.015 * os.path.exists('a/continued/run.start')))
+"""
+    script = [sys.executable, written(source)]
+    creator = start(f"share {NODE} --data-dir a", *script, RUMORMILL_LOG="info,rumormill_node::daemon::inputs=debug")
+    try:
+        join = creator.stdout.readline().removeprefix("rumormill")
+        end(start(f"{join} {NODE} --data-dir b", *script, "friend"))
+        err = end(creator)[1]
+    finally:
+        creator.kill()
+    _, _, second_run = err.split("the run has started")
+    assert "DEBUG connected" in err and "closed by this node" not in second_run, err
