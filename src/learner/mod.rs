@@ -183,15 +183,15 @@ impl Learner {
     /// The mean loss over the rows whose loss this member reports, without the penalty, after the changes in `taken_back`. `None` if it
     /// holds no such rows. With own rows, it is [relative](crate::run::relative_loss).
     pub fn validate(&mut self, taken_back: &[Change]) -> Option<f64> {
-        if self.validation.own.is_empty() {
+        if self.validation.reported.is_empty() {
             return None;
         }
         self.apply(taken_back);
         let Learner { objective, state, validation, scratch, batch, .. } = self;
-        let loss = objective.validation_loss(state, &validation.own, *batch, scratch);
+        let loss = objective.validation_loss(state, &validation.reported, *batch, scratch);
         self.apply(&inverse(taken_back));
-        let Validation { reference, own, .. } = &mut self.validation;
-        Some(reference.as_mut().map_or(loss, |reference| reference.ratio(loss, own.len())))
+        let Validation { reference, reported, .. } = &mut self.validation;
+        Some(reference.as_mut().map_or(loss, |reference| reference.ratio(loss, reported.len())))
     }
 
     /// Draws minibatches from these rows from now on.

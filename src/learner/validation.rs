@@ -1,6 +1,9 @@
 //! The validation rows: training rows that no member trains on. Their loss says when to stop ([`crate::run::stopping`]).
 //!
 //! In a run without them, the guard ([`crate::run::guard`]) watches the loss of some rows that members do train on.
+//!
+//! Members with shards of one table report the loss of the same rows. The losses of different rows differ, so their median would
+//! jump whenever a report is missing, and the guard would take that for divergence.
 
 use std::sync::Arc;
 
@@ -8,14 +11,16 @@ use crate::base::sample::KeyedRng;
 use crate::run::manifest::Manifest;
 use crate::run::relative_loss::Reference;
 
-/// The validation rows of a run, and those that a member holds.
+/// The validation rows of a run, and the rows whose loss a member reports.
 pub(super) struct Validation {
     /// In increasing order. They are at most half of the training table.
     all: Vec<u32>,
     /// Number of training rows that stand in for them, if there are none.
     watched: usize,
+    /// Whether the reported rows come from the whole table, and not only from this member's shard.
+    is_common: bool,
     /// The rows whose loss this member reports.
-    pub(super) own: Vec<u32>,
+    pub(super) reported: Vec<u32>,
     /// With own rows, a member reports its loss relative to this one.
     pub(super) reference: Option<Reference>,
 }
@@ -39,7 +44,8 @@ impl Validation {
         Validation {
             all: all.into_iter().collect(),
             watched,
-            own: Vec::new(),
+            is_common: manifest.ruleset().common_validation,
+            reported: Vec::new(),
             reference: manifest.has_own_rows().then(Reference::default),
         }
     }
@@ -51,19 +57,21 @@ impl Validation {
         population: usize,
     ) -> Option<Arc<Vec<u32>>> {
         if self.all.is_empty() {
-            let held = rows.as_ref().map_or(population, |rows| rows.len());
+            let shard = rows.as_ref().filter(|_| !self.is_common);
+            let held = shard.map_or(population, |shard| shard.len());
             let count = self.watched.min(held);
-            let row = |index: usize| rows.as_ref().map_or(index as u32, |rows| rows[index]);
-            self.own = (0..count).map(|index| row(index * held / count)).collect();
+            let row = |index: usize| shard.map_or(index as u32, |shard| shard[index]);
+            self.reported = (0..count).map(|index| row(index * held / count)).collect();
             return rows;
         }
         let rows = rows.map_or_else(|| (0..population as u32).collect(), Arc::unwrap_or_clone);
-        let mut rest: Vec<u32>;
-        (self.own, rest) = rows.into_iter().partition(|row| self.all.binary_search(row).is_ok());
+        let (mut taken, mut rest): (Vec<u32>, Vec<u32>) =
+            rows.into_iter().partition(|row| self.all.binary_search(row).is_ok());
         if rest.is_empty() {
             // A member needs a row to train on.
-            rest = std::mem::take(&mut self.own);
+            rest = std::mem::take(&mut taken);
         }
+        self.reported = if self.is_common { self.all.clone() } else { taken };
         Some(Arc::new(rest))
     }
 }
@@ -71,16 +79,44 @@ impl Validation {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::run::manifest::{PROTOCOL_VERSION, VERDICTS_VERSION};
+
+    /// The reported rows of two members, each of which has half of 200 rows.
+    fn reported_by_two(version: u16, validation_rows: u32) -> [Vec<u32>; 2] {
+        let manifest = Manifest { version, validation_rows, guard: true, ..Manifest::template() };
+        [0..100, 100..200].map(|shard| {
+            let mut validation = Validation::new(&manifest, 200);
+            validation.take_from(Some(Arc::new(shard.collect())), 200);
+            assert!(!validation.reported.is_empty());
+            validation.reported
+        })
+    }
 
     #[test]
-    fn a_member_validates_on_own_rows_that_it_does_not_train_on() {
+    fn a_member_trains_on_its_rows_without_the_validation_rows() {
         let mut validation =
             Validation::new(&Manifest { validation_rows: 20, ..Manifest::template() }, 100);
         let public = validation.take_from(None, 100).unwrap();
-        assert_eq!((public.len(), validation.own.len()), (80, 20));
+        assert_eq!((public.len(), validation.reported.len()), (80, 20));
         let private = validation.take_from(Some(Arc::new((0..50).collect())), 100).unwrap();
-        assert_eq!(private.len() + validation.own.len(), 50);
-        assert!(private.iter().all(|row| public.contains(row)));
-        assert!(validation.own.iter().all(|row| *row < 50 && !public.contains(row)));
+        assert!(private.iter().eq(public.iter().filter(|row| **row < 50)));
+        assert!(validation.reported.iter().all(|row| !public.contains(row)));
+    }
+
+    #[test]
+    fn members_with_different_shards_report_the_loss_of_the_same_rows() {
+        for validation_rows in [0, 20] {
+            let [first, second] = reported_by_two(PROTOCOL_VERSION, validation_rows);
+            assert_eq!(first, second);
+        }
+    }
+
+    /// The losses after an update must be comparable with those before it.
+    #[test]
+    fn a_run_of_protocol_22_keeps_to_the_rows_of_each_shard() {
+        for validation_rows in [0, 20] {
+            let [first, second] = reported_by_two(VERDICTS_VERSION, validation_rows);
+            assert!(first.iter().all(|row| *row < 100) && second.iter().all(|row| *row >= 100));
+        }
     }
 }

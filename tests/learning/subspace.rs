@@ -78,6 +78,19 @@ fn early_stopping_beats_a_model_that_learns_rows_by_heart() {
     assert!(stopped.loss < whole.loss, "{stopped:?} {whole:?}");
 }
 
+/// If each member reports the loss of its own shard, this run is rolled back 22 times.
+#[test]
+#[ignore = "longer: takes a few seconds"]
+fn missing_reports_do_not_roll_back_a_run_with_shards() {
+    let home = Home::new();
+    let edges = "a b\nb c {'loss': 0.3}\na c {'loss': 0.3}\n";
+    std::fs::write(home.path("lossy.edges"), edges).unwrap();
+    let flags = "--topology lossy.edges --shards dirichlet:1 --seed 3 --gradient backprop \
+                 --data noisy.csv --test clean.csv --model mlp:48,48";
+    let learned = simulate(&home, flags);
+    assert!(learned.rollbacks == 0 && learned.has_earlier_best, "{learned:?}");
+}
+
 #[test]
 fn a_chessboard_is_learned_from_the_smaller_first_layer() {
     let home = Home::empty();

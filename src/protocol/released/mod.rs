@@ -1,4 +1,4 @@
-//! The rules and bytes of the released protocols 15 and 19 to 21.
+//! The rules and bytes of the released protocols 15 and 19 to 22.
 //!
 //! **This folder is frozen.** Opening the log of such a run computes each height again, and must find the same bits.
 //! `src/simulator/network/released.rs` and `tests/compatibility/` pin that.
@@ -16,17 +16,20 @@ pub(super) use judge::ReleasedJudge;
 use crate::model::math::Math;
 use crate::run::manifest::{
     HARDENED_VERSION, LOCAL_STEPS_VERSION, Manifest, OLDEST_VERSION, REFERENCES_VERSION,
+    VERDICTS_VERSION,
 };
 use crate::run::ruleset::{Ruleset, SparseRuleset, SubspaceRuleset};
+
+const RELEASE_0_5: Ruleset = Ruleset { common_validation: false, ..Ruleset::PRESENT };
 
 const RELEASE_0_4: Ruleset = Ruleset {
     resting_votes: false,
     runs_per_training: false,
     stages: false,
     steps_as_taken: false,
-    subspace: SubspaceRuleset { noise_tolerance: false, ..Ruleset::PRESENT.subspace },
+    subspace: SubspaceRuleset { noise_tolerance: false, ..RELEASE_0_5.subspace },
     sparse: SparseRuleset { stored_verdicts: false, stated_gains: false },
-    ..Ruleset::PRESENT
+    ..RELEASE_0_5
 };
 
 const RELEASE_0_3: Ruleset = Ruleset {
@@ -66,6 +69,7 @@ impl Manifest {
             LOCAL_STEPS_VERSION => &RELEASE_0_2,
             HARDENED_VERSION => &RELEASE_0_3,
             REFERENCES_VERSION => &RELEASE_0_4,
+            VERDICTS_VERSION => &RELEASE_0_5,
             _ => &Ruleset::PRESENT,
         }
     }
