@@ -2,8 +2,9 @@
 //!
 //! In a run without them, the guard ([`crate::run::guard`]) watches the loss of some rows that members do train on.
 //!
-//! Members with shards of one table report the loss of the same rows. The losses of different rows differ, so their median would
-//! jump whenever a report is missing, and the guard would take that for divergence.
+//! Members with shards of one table report the loss of the same rows. The losses of different rows
+//! differ, so their median would jump whenever a report is missing, and the guard would take that
+//! for divergence.
 
 use std::sync::Arc;
 
@@ -11,7 +12,7 @@ use crate::base::sample::KeyedRng;
 use crate::run::manifest::Manifest;
 use crate::run::relative_loss::Reference;
 
-/// The validation rows of a run, and the rows whose loss a member reports.
+/// The validation rows of a run, and the rows on which this member validates.
 pub(super) struct Validation {
     /// In increasing order. They are at most half of the training table.
     all: Vec<u32>,
@@ -57,7 +58,7 @@ impl Validation {
         population: usize,
     ) -> Option<Arc<Vec<u32>>> {
         if self.all.is_empty() {
-            let shard = rows.as_ref().filter(|_| !self.is_common);
+            let shard = if self.is_common { None } else { rows.as_ref() };
             let held = shard.map_or(population, |shard| shard.len());
             let count = self.watched.min(held);
             let row = |index: usize| shard.map_or(index as u32, |shard| shard[index]);

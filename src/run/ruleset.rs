@@ -41,7 +41,8 @@ pub struct Ruleset {
     /// With own rows, the guard takes a model's loss anew after it has returned to it. Each member's loss is relative to its own
     /// best model, so the run's best model can look far worse later.
     pub loss_anew_after_rollback: bool,
-    /// With shards of one table, all members report the loss of the same rows. Otherwise, each takes rows of its own shard.
+    /// With shards of one table, all members report the loss of the same rows. Otherwise, each
+    /// takes rows of its own shard.
     pub common_validation: bool,
     /// All steps of a member count as they were taken: in its record's weight, in the run's step and in its credit.
     pub steps_as_taken: bool,
