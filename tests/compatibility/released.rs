@@ -54,6 +54,8 @@
 //! |---|---|
 //! | `script` | `-- python3 client.py 0.02`, with short rounds and direct delivery |
 //! | `box` | `--minimize start.csv --evaluations 1000000 -- python3 bowl.py`, with bounds |
+//!
+//! The program of `037d562` has made `fixtures/released/037d562/spsa`, with the flags of `dae79ac/spsa`.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::Permissions;
@@ -71,9 +73,9 @@ const FLAGS: &str = "--json --no-mdns --no-page --timeout 110 --listen 127.0.0.1
 
 /// What each release offered: flags by command, routes, metrics, Python functions, and the keys of `local --json` and of `run.toml`.
 /// From 0.4.0 on, they have only what is new.
-fn interfaces() -> [Value; 8] {
+fn interfaces() -> [Value; 9] {
     let read = |version: &str| std::fs::read(fixture(version).join("interface.json")).unwrap();
-    ["36c5655", "0.2.0", "0.3.0", "0.4.0", "4d73954", "0.5.0", "dae79ac", "0.6.0"]
+    ["36c5655", "0.2.0", "0.3.0", "0.4.0", "4d73954", "0.5.0", "dae79ac", "0.6.0", "037d562"]
         .map(|version| serde_json::from_slice(&read(version)).unwrap())
 }
 
@@ -244,6 +246,12 @@ fn the_unfinished_runs_of_0_5_0_verify_and_go_on() {
 }
 
 #[test]
+#[ignore = "data: needs the reference data"]
+fn the_unfinished_runs_of_0_6_0_verify_and_go_on() {
+    verify_and_go_on(&shared("released/037d562"), &["box", "rows", "script", "sparse", "spsa"]);
+}
+
+#[test]
 fn small_unfinished_runs_of_0_5_0_verify_and_go_on() {
     verify_and_go_on(&fixture("dae79ac"), &["rows", "spsa"]);
 }
@@ -252,6 +260,11 @@ fn small_unfinished_runs_of_0_5_0_verify_and_go_on() {
 #[ignore = "tools: needs Python"]
 fn small_unfinished_runs_of_0_6_0_verify_and_go_on() {
     verify_and_go_on(&fixture("0.6.0"), &["box", "script"]);
+}
+
+#[test]
+fn a_small_unfinished_run_of_spsa_from_0_6_0_verifies_and_goes_on() {
+    verify_and_go_on(&fixture("037d562"), &["spsa"]);
 }
 
 /// Each of these endless runs must have the history that its release has computed, and go on for

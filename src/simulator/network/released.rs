@@ -119,7 +119,8 @@ fn pinned(case: &str) -> &'static str {
     let lines = concat!(
         include_str!("../../../tests/fixtures/released/4d73954/simulated.txt"),
         include_str!("../../../tests/fixtures/released/0.5.0/simulated.txt"),
-        include_str!("../../../tests/fixtures/released/0.6.0/simulated.txt")
+        include_str!("../../../tests/fixtures/released/0.6.0/simulated.txt"),
+        include_str!("../../../tests/fixtures/released/037d562/simulated.txt")
     )
     .lines();
     lines.filter_map(|line| line.split_once(' ')).find(|line| line.0 == case).expect(case).1
@@ -380,5 +381,19 @@ fn protocol_23_with_short_rounds_direct_delivery_and_a_liar() {
     assert_eq!(
         case.digests(|event| matches!(event, Event::Suspected { .. })),
         pinned("protocol_23_with_short_rounds_direct_delivery_and_a_liar")
+    );
+}
+
+#[test]
+fn protocol_23_with_spsa_audits_and_a_liar() {
+    let settings = json!({
+        "version": 23, "method": "spsa", "rounds": 160, "rounds_per_height": 4, "staleness": 2,
+        "slots_per_round": 512, "redundancy": 3, "selection": "nna", "audit_permille": 50,
+        "step_auto": true, "guard": true, "validation_rows": 6,
+    });
+    let case = Case { lies: &[FaultKind::SignFlip], ..Case::new(5, [300, 40], settings) };
+    assert_eq!(
+        case.digests(|event| matches!(event, Event::Finished { .. })),
+        pinned("protocol_23_with_spsa_audits_and_a_liar")
     );
 }
