@@ -118,6 +118,11 @@ impl Page {
         Page { key: blake3::derive_key(CONTEXT, &input), number: 0, pages: 1 }
     }
 
+    /// The direction with this number on the page.
+    pub fn direction(self, row: u32) -> Direction {
+        Direction { page: self, row }
+    }
+
     /// The page's place among those that share the parameters, and their number.
     pub fn share(&self) -> [u32; 2] {
         [self.number, self.pages]

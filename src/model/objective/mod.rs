@@ -20,6 +20,7 @@ use crate::params::{End, Mark, State, Update};
 
 pub use crate::params::TensorSpec;
 
+mod batched;
 mod confusion;
 pub mod device;
 pub mod language;
@@ -27,6 +28,7 @@ pub mod reward;
 mod spec;
 mod table_model;
 
+pub use batched::{BatchedProbes, PageProbes};
 pub use confusion::Confusion;
 pub use spec::{BLACK_BOX, CLIP, DEPTH_MAX, HIDDEN_MAX, ModelSpec, ModelSpecError, SCRIPT};
 pub use table_model::{BuildError, Sparse, TableModel, clipped};
@@ -53,6 +55,11 @@ pub trait Objective: Any + Send + Sync {
         batch: &[u32],
         scratch: &mut Scratch,
     ) -> Vec<f64>;
+
+    /// A faster way to the [`Objective::losses`] of many probes, if the model has one.
+    fn batched_probes(&self) -> Option<&dyn BatchedProbes> {
+        None
+    }
 
     /// The mean loss over rows of the training table at a state, and its gradient. The gradient by all trained
     /// parameters is written to `out`, in the order of the flat parameters.

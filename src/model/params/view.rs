@@ -26,6 +26,11 @@ impl State {
         }
     }
 
+    /// Writes `± ε · direction`: what an end of a probe adds to the weights.
+    pub(crate) fn write_perturbation(&self, end: End<'_>, out: &mut [f32]) {
+        State::with_values(self.layout.clone(), vec![0; self.layout.dim]).write(Some(end), out);
+    }
+
     /// Writes a part of one tensor as [`State::write`] does, from its parameter `first` on. It is for models that do
     /// not hold all weights at once.
     ///

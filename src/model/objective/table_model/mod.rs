@@ -21,6 +21,7 @@ mod goal;
 mod kernel;
 mod layer;
 mod pass;
+mod probes;
 #[cfg(test)]
 mod tests;
 
@@ -32,7 +33,7 @@ use self::convolution::{Convolutions, NetworkSizes};
 use self::goal::Goal;
 use self::layer::Layer;
 use super::{
-    CLIP, Evaluation, ModelSpec, Objective, PARAMETERS_MAX, Scratch, Split, TensorSpec,
+    BatchedProbes, CLIP, Evaluation, ModelSpec, Objective, PARAMETERS_MAX, Scratch, Split, TensorSpec,
     mean_in_parts,
 };
 use crate::math::Math;
@@ -299,6 +300,10 @@ impl Objective for TableModel {
         losses.truncate(ends.len());
         scratch.table.ends = [one, other];
         losses
+    }
+
+    fn batched_probes(&self) -> Option<&dyn BatchedProbes> {
+        Some(self)
     }
 
     fn grads(&self, state: &State, batch: &[u32], out: &mut [f32], scratch: &mut Scratch) -> f64 {

@@ -63,8 +63,7 @@ impl TableModel {
         assert!(!batch.is_empty(), "a mean needs rows");
         let (ends, count) = ([plus, minus], batch.len() as f64);
         if self.convolutions.is_some() {
-            let sum = |params| self.pass(params, scratch).sum(batch, |goal, y| goal.loss(y));
-            return ends.map(sum).map(|sum| sum / count).into();
+            return ends.map(|params| self.loss_in_blocks(params, batch, scratch)).into();
         }
         let (table, first) = (&self.dataset.train, &self.layers[0]);
         let Buffers { inputs, biases, outputs, .. } = &mut scratch.table;
@@ -87,6 +86,11 @@ impl TableModel {
             }
         }
         (sums[0] / count + self.penalty(plus), sums[1] / count + self.penalty(minus))
+    }
+
+    /// The mean loss over rows of the training table, without the penalty.
+    pub(super) fn loss_in_blocks(&self, params: &[f32], rows: &[u32], scratch: &mut Scratch) -> f64 {
+        self.pass(params, scratch).sum(rows, |goal, outputs| goal.loss(outputs)) / rows.len() as f64
     }
 
     /// The mean squared error over rows of the training table. For classes it is that of their probabilities, the Brier score.
@@ -171,7 +175,7 @@ impl TableModel {
     }
 
     /// The exact models have none, because their gradients are computed elsewhere.
-    fn logit_offsets(&self) -> &[f32] {
+    pub(super) fn logit_offsets(&self) -> &[f32] {
         if self.is_exact() { &[] } else { &self.dataset.logit_offsets }
     }
 
