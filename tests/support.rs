@@ -426,3 +426,12 @@ impl Home {
 pub(crate) fn number(value: &Value) -> f64 {
     value.as_f64().unwrap_or_else(|| panic!("{value} is no number"))
 }
+
+/// Checks the bytes in a summary of `local`, which the protocol and the sockets count separately.
+/// Frames have more bytes than gradients, and the transport adds its own.
+pub(crate) fn assert_real_bytes(summary: &serde_json::Value) {
+    let wire = &summary["wire"];
+    let in_frames = number(&wire["application_bytes_per_gradient"]);
+    let on_sockets = number(&wire["transport_bytes_per_gradient"]);
+    assert!(1.0 < in_frames && in_frames < on_sockets, "{wire}");
+}

@@ -11,7 +11,8 @@ use rumormill::aggregation::{RoundRecords, RoundValues, Rule};
 use rumormill::base::id::{Origin, Round, RunId};
 use rumormill::base::sample::KeyedRng;
 use rumormill::run::manifest::{Manifest, Subspace};
-use rumormill::subspace::round::{Candidates, OuterStep, SlotOrder, choose, round_update};
+use rumormill::spsa::aggregation::{Candidates, choose};
+use rumormill::subspace::round::{OuterStep, SlotOrder, round_update};
 
 const NODES: usize = 16;
 const REPETITIONS: usize = 401;

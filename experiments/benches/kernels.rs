@@ -28,10 +28,11 @@ use rumormill::run::manifest::{LocalSteps, Manifest};
 use rumormill::sparse;
 use rumormill::sparse::codec::Codec;
 use rumormill::sparse::update::{WHOLE_SHARE, Weight};
+use rumormill::spsa::lb8;
+use rumormill::spsa::probe::{Directions, EPSILON_LOG2};
 use rumormill::subspace::job::{Assignment, LocalPath};
-use rumormill::subspace::lb8;
-use rumormill::subspace::projected_gradient::{EPSILON_LOG2, Gradient};
-use rumormill::subspace::projection::{Directions, projected_gradients};
+use rumormill::subspace::projected_gradient::Gradient;
+use rumormill::subspace::projection::projected_gradients;
 
 // The allocator of the programs, without huge pages.
 #[cfg(feature = "language")]
@@ -297,6 +298,7 @@ fn local_steps(title: &str, objective: Arc<dyn Objective>, population: usize) {
         gradient,
         path,
         probes: None,
+        spsa_rows: None,
     };
     let (state, own) = (base.clone(), Arc::clone(&objective));
     let task = Task { objective, rows: None, population, base, threads: 1 };

@@ -42,7 +42,7 @@ use serde::{Deserialize, Serialize};
 use crate::base::id::Origin;
 
 pub use reputation::Reputation;
-pub use sums::{RoundRecords, RoundValues};
+pub use sums::{BlockValues, RoundRecords, RoundValues};
 
 /// The aggregation rules, by name.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, Encode, Decode)]
@@ -133,8 +133,8 @@ pub trait Aggregator: Sync {
     /// otherwise, all origins that have a record in the window have the same weight.
     fn choose(&self, momenta: &Momenta<'_>, _faulty: usize) -> Choice {
         let mut weights = vec![0.0; momenta.origins];
-        for values in momenta.rounds.iter().flat_map(|round| &round.values().slots).flatten() {
-            weights[values.0.index()] = 1.0;
+        for origin in momenta.rounds.iter().flat_map(|round| round.senders()) {
+            weights[origin.index()] = 1.0;
         }
         momenta.excluded.iter().for_each(|origin| weights[origin.index()] = 0.0);
         Choice { weights, trust: Vec::new() }
@@ -162,6 +162,28 @@ pub trait Aggregator: Sync {
             weight += share;
         }
         (weight > 0.0).then(|| sum / weight)
+    }
+
+    /// Writes what [`Aggregator::combine`] gives for each slot of a block. The members' values are
+    /// multiples of `unit`.
+    fn combine_block(
+        &self,
+        members: &[BlockValues<'_>],
+        unit: f64,
+        weights: &[f64],
+        limits: Limits,
+        out: &mut [Option<f64>],
+    ) {
+        let mut values = vec![(Origin(0), 0.0); members.len()];
+        for (slot, out) in out.iter_mut().enumerate() {
+            let mut count = 0;
+            for member in members {
+                let value = member.values.get(slot).copied().unwrap_or(f32::NAN);
+                values[count] = (member.origin, f64::from(value) * unit);
+                count += usize::from(!value.is_nan());
+            }
+            *out = self.combine(&values[..count], weights, limits);
+        }
     }
 }
 

@@ -7,7 +7,11 @@
 //! It is then clipped at [`SCORING_CLIP`]. The unit belongs to the round, not to the window. So a round's sums never
 //! change, and old rounds do not outweigh new ones when the loss falls.
 
+mod blocks;
+
 use std::sync::OnceLock;
+
+pub use blocks::BlockValues;
 
 use super::Momenta;
 use crate::base::id::Origin;
@@ -26,19 +30,37 @@ const SIZE_CLIP: f64 = 8.0;
 #[derive(Clone, Debug, Default)]
 pub struct RoundRecords {
     values: RoundValues,
+    counts: Vec<usize>,
     /// Follows from `values`, which never change.
     sums: OnceLock<RoundSums>,
 }
 
 impl From<RoundValues> for RoundRecords {
     fn from(values: RoundValues) -> RoundRecords {
-        RoundRecords { values, sums: OnceLock::new() }
+        let mut counts = Vec::new();
+        for (origin, _) in values.slots.iter().flatten() {
+            if counts.len() <= origin.index() {
+                counts.resize(origin.index() + 1, 0);
+            }
+            counts[origin.index()] += 1;
+        }
+        RoundRecords { values, counts, sums: OnceLock::new() }
     }
 }
 
 impl RoundRecords {
-    /// The records themselves.
-    pub fn values(&self) -> &RoundValues {
+    /// The number of each origin's values, by roster position. Origins at the end may be missing.
+    pub fn counts(&self) -> &[usize] {
+        &self.counts
+    }
+
+    /// The origins that have a value.
+    pub fn senders(&self) -> impl Iterator<Item = Origin> + '_ {
+        (0..self.counts.len() as u16).map(Origin).filter(|origin| self.counts[origin.index()] > 0)
+    }
+
+    /// The records themselves. Those [of blocks](RoundRecords::of_blocks) are not kept.
+    pub(crate) fn values(&self) -> &RoundValues {
         &self.values
     }
 
@@ -77,7 +99,7 @@ struct Pair {
 }
 
 /// How many values an origin has, and of what size.
-#[derive(Clone, Copy, Debug, Default, PartialEq)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, derive_more::Add)]
 pub(super) struct Magnitudes {
     pub(super) all: f64,
     /// Above [`GATE`] typical magnitudes.

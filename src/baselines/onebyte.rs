@@ -34,7 +34,7 @@ use rand_chacha::rand_core::{Rng, SeedableRng};
 use super::dadao;
 use crate::base::id::{Origin, RunId};
 use crate::base::time::Time;
-use crate::subspace::lb8;
+use crate::spsa::lb8;
 
 /// A code for a stream of scalars. Both ends of a link hold one copy per stream. Decoding the same symbols keeps the
 /// copies equal, so the scale can follow the stream without being sent.

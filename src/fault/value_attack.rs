@@ -143,6 +143,7 @@ mod tests {
             gradient,
             path: None,
             probes: None,
+            spsa_rows: None,
         };
         let mut asked = Vec::new();
         let mut tell = |value_attack: &mut ValueAttack| {

@@ -1,15 +1,16 @@
-//! A learner's work for the subspace method: projected gradients of its own assignments, and of those that it audits.
+//! A learner's work for SPSA and the subspace method: projected gradients of its own assignments, and of those that it audits.
 
 use super::{Change, Learner, Replica, seed};
 use crate::base::id::{NodeId, Round};
 use crate::model::objective::{Minibatch, Objective};
 use crate::model::params::{Mark, State};
 use crate::run::manifest::Manifest;
+use crate::spsa::probe::{self, Directions};
 use crate::subspace::black_box::Domain;
 use crate::subspace::job::{Assignment, SimulatedMember, Trail};
 use crate::subspace::learning_rate::Distance;
 use crate::subspace::projected_gradient::Gradient;
-use crate::subspace::projection::{Directions, projected_gradients};
+use crate::subspace::projection::projected_gradients;
 
 /// The usual size of a mean projected gradient along a path, with RMSProp.
 const MEAN_GRAD: f64 = 0.3;
@@ -125,7 +126,8 @@ impl Learner {
         let rows = assignment.rows.rows(&batch);
         let factor =
             if assignment.rows == Gradient::Probe { self.projecting.probe_factor } else { 1 };
-        let drawn = (objective.unwrap_or(&*self.objective), &rows[..rows.len().div_ceil(factor)]);
+        let used = assignment.spsa_rows.map_or(rows.len().div_ceil(factor), |rows| rows as usize);
+        let drawn = (objective.unwrap_or(&*self.objective), &batch[..used]);
         let written = (self.state.mark(), *node, assignment.round, assignment.rows);
         let minibatch = match self
             .projecting
@@ -140,6 +142,9 @@ impl Learner {
             }
         };
         let mut found = match minibatch.or(drawn.0, drawn.1) {
+            Some((on, rows)) if assignment.spsa_rows.is_some() => {
+                probe::measure(on, &self.state, along, &rows, self.threads, &mut self.scratch)
+            }
             Some((on, rows)) => projected_gradients(
                 on,
                 &self.state,
@@ -242,6 +247,7 @@ mod tests {
             gradient,
             path: None,
             probes: None,
+            spsa_rows: None,
         }
     }
 

@@ -8,33 +8,9 @@ use crate::base::keys::Keys;
 use crate::base::time::Time;
 use crate::consensus::genesis::Founding;
 use crate::consensus::ticket::Guest;
-use crate::run::manifest::MethodKind;
+use crate::spsa::clock::GradientClock;
 use crate::subspace::projected_gradient::Gradient;
 use smart_default::SmartDefault;
-
-/// When gradient events happen. A gradient event is the measurement of one assignment, or of a part of it.
-#[derive(Clone, Copy, Debug, PartialEq)]
-pub enum GradientClock {
-    /// As fast as compute allows.
-    Auto,
-    /// A Poisson process with this rate per second. It does not make up for missed events.
-    PerSecond(f64),
-    /// Measuring takes this share of the time, in (0, 1]. The waits between events are those of a Poisson process.
-    Share(f64),
-}
-
-/// The share of the time in which a node of [`MethodKind::Spsa`] measures. A Poisson clock needs idle time to be one.
-const POISSON_SHARE: f64 = 0.9;
-
-impl GradientClock {
-    /// The clock of a method, unless the user sets a rate.
-    pub fn of(method: MethodKind) -> GradientClock {
-        match method {
-            MethodKind::Subspace | MethodKind::Sparse => GradientClock::Auto,
-            MethodKind::Spsa => GradientClock::Share(POISSON_SHARE),
-        }
-    }
-}
 
 /// How often the two ends of an edge exchange, counted together.
 #[derive(Clone, Copy, Debug, PartialEq)]

@@ -36,7 +36,8 @@ pub mod stage;
 mod stored;
 mod training;
 
-pub use config::{Config, EDGE_RATE_MAX, EDGE_RATE_MIN, EdgeRate, GradientClock, LogSource};
+pub use crate::spsa::clock::GradientClock;
+pub use config::{Config, EDGE_RATE_MAX, EDGE_RATE_MIN, EdgeRate, LogSource};
 pub use deciding::{CatchUp, Chain, Deciding, StateSync};
 pub use in_process::{Cache, Passed};
 pub use input::Input;

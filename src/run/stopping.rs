@@ -144,9 +144,15 @@ impl Losses {
 
     fn are_flat(&self, manifest: &Manifest) -> bool {
         let least = if manifest.has_noisy_losses() { PATIENCE_MAX } else { PATIENCE_MIN };
-        let patience = (self.fallen.heights / 2).clamp(least, PATIENCE_MAX);
+        let patience = (self.fallen.heights / 2).clamp(least, longest(manifest, PATIENCE_MAX));
         self.last.heights >= self.fallen.heights + patience
     }
+}
+
+/// The limit of a patience or a decay that is `usual` in other runs. SPSA learns little in each of
+/// many heights, so both grow with its run.
+fn longest(manifest: &Manifest, usual: u64) -> u64 {
+    if manifest.spsa.is_some() { u64::MAX } else { usual }
 }
 
 /// What the certified reports say about the end of a run.
@@ -211,8 +217,9 @@ impl Stopping {
             Some(end) if !is_clearly_better => end,
             _ => opened + ANNEALING,
         };
-        let by_loss =
-            self.flat_from.map(|from| annealed.max(from + (from / 3).clamp(DECAY_MIN, DECAY_MAX)));
+        let by_loss = self.flat_from.map(|from| {
+            annealed.max(from + (from / 3).clamp(DECAY_MIN, longest(manifest, DECAY_MAX)))
+        });
         let by_time = manifest.time_limit_s().zip(self.pace_s).map(|(limit_s, pace_s)| {
             let left = (limit_s as f32 - self.elapsed_s) / (pace_s * f32::from(next_steps.max(1)));
             (left as u64).saturating_add(height + 1)

@@ -437,6 +437,9 @@ pub fn founders(nodes: impl IntoIterator<Item = usize>) -> Founders {
 /// passes.
 fn passes(assignment: &Assignment, manifest: &Manifest) -> u64 {
     let [forward, backward] = assignment.passes(manifest);
+    if let Some(rows) = assignment.spsa_rows {
+        return (forward * u64::from(rows)).div_ceil(manifest.batch.div_ceil(4).into());
+    }
     match assignment.gradient {
         Gradient::Probe => forward.div_ceil(manifest.probe_factor() as u64),
         Gradient::Backprop => 4 * (forward + 2 * backward),

@@ -34,7 +34,7 @@ use crate::base::keys::{Keys, Scheme, Signature};
 use crate::base::sample::KeyedRng;
 use crate::consensus::block::ProposalDigest;
 use crate::run::manifest::Manifest;
-use crate::subspace::lb8;
+use crate::spsa::lb8;
 
 /// Bytes of an audit section before its audits: the auditor's signature on the digest.
 pub const SEED_LEN: usize = 64;

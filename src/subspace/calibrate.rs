@@ -9,9 +9,11 @@ use crate::model::direction::Basis;
 use crate::model::objective::{Minibatch, ModelSpec, Objective, Scratch};
 use crate::model::params::{State, Tensor, Update};
 use crate::run::manifest::{Manifest, PROBES};
-use crate::subspace::lb8;
+use crate::spsa::lb8;
+use crate::spsa::probe::{self, Directions};
+use crate::spsa::size::RoundPlan;
 use crate::subspace::projected_gradient::Gradient;
-use crate::subspace::projection::{Directions, by_gradient, projected_gradients};
+use crate::subspace::projection::{by_gradient, projected_gradients};
 use crate::subspace::round::{MemberUpdates, OuterStep, SlotOrder, mean_update};
 use crate::subspace::second_moment::SecondMoment;
 
@@ -132,6 +134,7 @@ pub struct RangeTest<'a> {
     /// Number of minibatches on which a trial's loss is measured.
     evaluation_batches: usize,
     has_local_steps: bool,
+    is_spsa: bool,
     /// The second moment of the gradients, with RMSProp.
     sizes: Option<SecondMoment>,
     scratch: Scratch,
@@ -149,9 +152,14 @@ impl<'a> RangeTest<'a> {
         let run = RunId(blake3::derive_key("rumormill v2 scale", manifest.base_hash.as_bytes()));
         let basis = Basis { draws: run, ..manifest.basis() };
         let slot_order = SlotOrder::new(manifest, &run, Round(0), 1, &[Origin(0)]);
+        let plan = RoundPlan::new(manifest, manifest.founders.count(), None);
+        // Costly probes are as few as in the subspace method. Cheap ones are those of a whole round.
+        let plan = plan.filter(|plan| {
+            plan.rows == manifest.batch.div_ceil(4) && objective.batched_probes().is_some()
+        });
         let count = match gradient {
             Gradient::Backprop => slot_order.slots(),
-            Gradient::Probe => PROBES,
+            Gradient::Probe => plan.map_or(PROBES, |plan| plan.table.directions()),
         };
         let assignment: Vec<Slot> = slot_order.assignment(Origin(0)).take(count).collect();
         let rows = vec![0; rows(manifest) as usize];
@@ -172,6 +180,7 @@ impl<'a> RangeTest<'a> {
                 _ => 1,
             },
             has_local_steps: manifest.has_local_steps(),
+            is_spsa: manifest.spsa.is_some(),
             sizes: has_sizes.then(SecondMoment::default),
             scratch: Scratch::default(),
         }
@@ -185,6 +194,15 @@ impl<'a> RangeTest<'a> {
     /// Number of rows that a trial measures. It may be more than a minibatch.
     pub fn rows(&self) -> usize {
         self.rows.len()
+    }
+
+    /// The work of a member's gradient, as a multiple of that of a trial.
+    pub fn trials_per_gradient(&self, manifest: &Manifest) -> f64 {
+        let Some(plan) = RoundPlan::new(manifest, manifest.founders.count(), None) else {
+            return f64::from(manifest.batch) / self.rows.len() as f64;
+        };
+        let trial = self.assignment.len() * self.gradient.rows(&self.rows).len();
+        plan.table.probes() as f64 * f64::from(plan.rows) / trial as f64
     }
 
     fn draw(&mut self, round: Round) {
@@ -216,10 +234,11 @@ impl<'a> RangeTest<'a> {
         round: Round,
         rows: &[u32],
     ) -> Vec<f64> {
-        let RangeTest { basis, assignment, gradient, sizes, scratch, .. } = self;
+        let RangeTest { basis, assignment, gradient, sizes, scratch, is_spsa, .. } = self;
         let along = Directions { basis: &*basis, round, slots: &assignment[..] };
         match sizes {
             Some(sizes) => by_gradient(objective, state, along, rows, Some(sizes), scratch),
+            None if *is_spsa => probe::measure(objective, state, along, rows, 1, scratch),
             None => projected_gradients(objective, state, along, *gradient, rows, scratch),
         }
     }

@@ -27,6 +27,8 @@ pub struct Assignment {
     pub path: Option<LocalPath>,
     /// Where the pairs of a black box are, if its probes adapt.
     pub probes: Option<Probes>,
+    /// With SPSA, the number of the minibatch's rows that are used, instead of the part in `rows`.
+    pub spsa_rows: Option<u32>,
 }
 
 /// Steps that a member takes alone, each on a minibatch of its own.
@@ -42,6 +44,20 @@ pub struct LocalPath {
 impl Eq for LocalPath {}
 
 impl Assignment {
+    /// A member's own slots, without local steps.
+    pub fn new(round: Round, slots: Arc<[Slot]>, owner: NodeId, gradient: Gradient) -> Assignment {
+        Assignment {
+            round,
+            slots,
+            owner,
+            rows: gradient,
+            gradient,
+            path: None,
+            probes: None,
+            spsa_rows: None,
+        }
+    }
+
     /// The numbers of forward and backward passes that it takes.
     pub fn passes(&self, manifest: &Manifest) -> [u64; 2] {
         if manifest.is_black_box() {

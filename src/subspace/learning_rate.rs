@@ -24,7 +24,7 @@ use std::str::FromStr;
 
 use crate::model::objective::ModelSpec;
 use crate::run::manifest::LOCAL_STEPS_MAX;
-use crate::subspace::lb8;
+use crate::spsa::lb8;
 
 /// The part of the equation's step that is used, in runs without local steps. Projected gradients are measured at models that are up
 /// to two rounds old there, and the full step is too long for them.

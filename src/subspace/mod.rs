@@ -4,7 +4,6 @@ pub mod audit;
 pub mod black_box;
 pub mod calibrate;
 pub mod job;
-pub mod lb8;
 pub mod learning_rate;
 pub mod outcome;
 pub mod outer_momentum;

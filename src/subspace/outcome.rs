@@ -12,11 +12,12 @@ use crate::aggregation::quorum::Duty;
 use crate::base::id::Origin;
 use crate::run::manifest::Manifest;
 use crate::run::stopping::Schedule;
+use crate::spsa::size::{RoundPlan, RoundSize};
 
 /// The settings of a height.
 #[derive(Clone, Debug)]
 pub struct SubspaceSettings {
-    /// The scale of its bytes ([`super::lb8`]).
+    /// The scale of its bytes ([`crate::spsa::lb8`]).
     pub exponent: i32,
     /// Records that are expected of each origin in a round.
     pub quotas: Vec<u32>,
@@ -36,6 +37,8 @@ pub struct SubspaceSettings {
     pub reputation: Vec<Option<f64>>,
     /// When members measure twins, if the probes of a black box adapt.
     pub twins: Option<TwinSchedule>,
+    /// The probes of its rounds, with SPSA.
+    pub spsa: Option<RoundPlan>,
 }
 
 impl SubspaceSettings {
@@ -66,6 +69,8 @@ pub struct SubspaceOutcome {
     pub calls: u64,
     /// The search after this height, if the probes of a black box adapt.
     pub search: Option<Arc<Search>>,
+    /// The size of the rounds in the height after next, with SPSA.
+    pub size_next: Option<RoundSize>,
 }
 
 impl SubspaceOutcome {

@@ -1,14 +1,9 @@
 //! Projected gradients: what a record contains, and the two ways to measure it.
 //!
 //! A record is the projected gradient of a minibatch's loss `L` along a shared direction `d`, in nats per unit of parameter.
+//! A node either [probes](crate::spsa::probe) it, or computes `d · ∇L(θ)` for all slots from one backward pass.
 //!
-//! ```text
-//! probe      s = (L(θ + ε·d) − L(θ)) / ε             one forward pass per slot, and one for L(θ)
-//! probe      s = (L(θ + ε·d) − L(θ − ε·d)) / 2ε      SPSA (Spall 1992), for one slot or two
-//! backprop   s = d · ∇L(θ)                           one backward pass for all slots
-//! ```
-//!
-//! All three give the same number, except for rounding and the curvature within ε. So both kinds of nodes work in one
+//! Both give the same number, except for rounding and the curvature within ε. So both kinds of nodes work in one
 //! run and can repeat each other's measurements. `L(θ)` belongs to one minibatch and one state, so all projected gradients
 //! that share it are measured at that state.
 
@@ -16,13 +11,7 @@ use bincode::{Decode, Encode};
 use serde::{Deserialize, Serialize};
 
 use crate::consensus::ledger::Tag;
-
-/// Binary logarithm of ε. With `2⁻¹¹`, the correlation of one-sided projected gradients with exact ones is at least 0.998. With
-/// `2⁻⁸`, it is 0.97 (measured on MNIST, `mlp:32`).
-pub const EPSILON_LOG2: i32 = -11;
-
-/// Maximum number of slots that are measured at both ends. With more, one loss at the state itself is cheaper.
-pub const TWO_SIDED_MAX: usize = 2;
+use crate::spsa::probe::TWO_SIDED_MAX;
 
 /// How a node measures projected gradients. Each signed segment contains it, because it decides how many rows of a minibatch are
 /// used.

@@ -1,22 +1,12 @@
 //! Measures projected gradients: by forward passes along each direction, or by projecting the gradient of a backward pass.
 
-use crate::base::id::{Round, Slot};
-use crate::model::direction::{Basis, Direction, PAGE_SLOTS};
+use crate::base::id::Slot;
+use crate::model::direction::PAGE_SLOTS;
 use crate::model::objective::{Objective, Scratch};
-use crate::model::params::{End, State};
-use crate::subspace::projected_gradient::{EPSILON_LOG2, Gradient, TWO_SIDED_MAX};
+use crate::model::params::State;
+use crate::spsa::probe::{self, Directions};
+use crate::subspace::projected_gradient::Gradient;
 use crate::subspace::second_moment::SecondMoment;
-
-/// Some directions of a round.
-#[derive(Clone, Copy)]
-pub struct Directions<'a> {
-    /// What directions are made from.
-    pub basis: &'a Basis,
-    /// The round.
-    pub round: Round,
-    /// Their numbers.
-    pub slots: &'a [Slot],
-}
 
 /// Projected gradients of the mean loss over `rows` along slots of a round, in their order. See [`crate::subspace::projected_gradient`] for how.
 ///
@@ -27,7 +17,7 @@ pub struct Directions<'a> {
 pub fn projected_gradients(
     objective: &dyn Objective,
     state: &State,
-    along @ Directions { basis, round, slots }: Directions<'_>,
+    along: Directions<'_>,
     gradient: Gradient,
     rows: &[u32],
     scratch: &mut Scratch,
@@ -35,23 +25,7 @@ pub fn projected_gradients(
     if gradient == Gradient::Backprop {
         return by_gradient(objective, state, along, rows, None, scratch);
     }
-    let directions: Vec<Direction> =
-        slots.iter().map(|slot| basis.direction(round, *slot)).collect();
-    let end = |direction, plus| Some(End { direction, epsilon_log2: EPSILON_LOG2, plus });
-    let inverse = 2f64.powi(-EPSILON_LOG2);
-    if slots.len() <= TWO_SIDED_MAX {
-        let ends: Vec<_> = directions
-            .iter()
-            .flat_map(|direction| [end(direction, true), end(direction, false)])
-            .collect();
-        let losses = objective.losses(state, &ends, rows, scratch);
-        return losses.chunks(2).map(|pair| (pair[0] - pair[1]) * inverse / 2.0).collect();
-    }
-    let ends: Vec<_> = std::iter::once(None)
-        .chain(directions.iter().map(|direction| end(direction, true)))
-        .collect();
-    let losses = objective.losses(state, &ends, rows, scratch);
-    losses[1..].iter().map(|loss| (loss - losses[0]) * inverse).collect()
+    probe::one_by_one(objective, state, along, rows, scratch)
 }
 
 /// Projected gradients of a backward pass. The gradient is divided by the root of `second_moment`, if there is one.

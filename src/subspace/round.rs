@@ -13,18 +13,8 @@
 //!
 //! # The update
 //!
-//! ```text
-//! v'_ik = v_ik · min(1, M / rms_i)                    M the median of rms_i over members
-//! c_k   = −s(t) · clip(v_k / rms, ±3) / covered,      rms = median|v| / 0.6745
-//! ```
-//!
-//! `v_ik` is what member `i` measured along slot `k`. Each assignment is first scaled down to at most the usual size. So no
-//! member's values count for more than those of the others. `v_k` is the aggregation rule's combination of a slot's
-//! values, and `covered` is the number of slots that have one. So the round moves the model by `s` along the measured
-//! gradient, whatever the scale of the loss. *Just One Byte* divides by the square root of the number of scalars
-//! instead, so its step grows with the number of machines.
-//!
-//! Coefficients are integers in units of 2⁻⁴⁰.
+//! Each assignment is first scaled down to at most the median size. With one step per round, the update is
+//! then [that of SPSA](crate::spsa::update).
 //!
 //! With local steps ([`crate::subspace::pace`]), the update is what the members' paths add up to:
 //!
@@ -45,22 +35,14 @@ use std::ops::Range;
 use std::sync::Arc;
 
 use super::black_box;
-use crate::aggregation::{Choice, Limits, Momenta, RoundRecords, RoundValues};
+use crate::aggregation::{Choice, Limits, RoundRecords, RoundValues};
 use crate::base::id::{Origin, Round, RunId, Slot};
 use crate::base::sample::KeyedRng;
 use crate::model::direction::PAGE_SLOTS;
-use crate::model::params::{COEFFICIENT_LOG2, coefficient, coefficients};
+use crate::model::params::coefficients;
 use crate::run::manifest::Manifest;
-
-/// No value counts for more than this many robust deviations of its round.
-const CLIP: f64 = 3.0;
-
-/// Minimum number of values from which an assignment's size is judged. In shorter assignments, each value is clipped alone.
-const SIZED_MIN: usize = 8;
-
-/// A member is *small* with less than one in this number of a usual member's values. It keeps its weight down to this reputation.
-const SMALL: usize = 4;
-const SMALL_REPUTATION_MIN: f64 = -0.25;
+use crate::spsa::aggregation::SIZED_MIN;
+use crate::spsa::update::{self, CLIP, RoundUpdate};
 
 /// The order of slots in one round, for every origin.
 #[derive(Clone, Debug)]
@@ -271,40 +253,6 @@ fn size(assignment: &[Option<f64>]) -> Option<f64> {
     (count >= SIZED_MIN).then(|| (sum / count as f64).sqrt())
 }
 
-/// What a closed round adds to the model, and how its origins were weighted.
-#[derive(Clone, Debug, Default, PartialEq)]
-pub struct RoundUpdate {
-    /// Coefficients by page and slot, in units of 2⁻⁴⁰; no pages where nothing was measured.
-    pub pages: Vec<Arc<[i64]>>,
-    /// Weight of every origin, by roster position.
-    pub weights: Vec<f64>,
-    /// How much every origin agrees with the others, from −1 to 1; empty where the rule compares
-    /// no origins. The digest chain does not cover it.
-    pub trust: Vec<f64>,
-}
-
-impl RoundUpdate {
-    /// Number of coefficients that are not zero, and the mean square of what they add to a parameter. Directions of
-    /// signs are nearly orthogonal, so the squares add up. `pages` of them share the parameters.
-    pub fn length(&self, pages: u32) -> (usize, f64) {
-        let unit = 2f64.powi(COEFFICIENT_LOG2);
-        let coefficients =
-            self.pages.iter().flat_map(|page| page.iter()).filter(|coefficient| **coefficient != 0);
-        let (slots, sum) = coefficients.fold((0, 0.0), |(slots, sum), &coefficient| {
-            (slots + 1, sum + (coefficient as f64 * unit).powi(2))
-        });
-        (slots, sum / f64::from(pages))
-    }
-
-    /// Appends the bytes that the digest chain covers.
-    pub fn write_digest_bytes(&self, to: &mut Vec<u8>) {
-        for page in &self.pages {
-            let bytes: Vec<[u8; 8]> = page.iter().map(|value| value.to_le_bytes()).collect();
-            to.extend_from_slice(bytes.as_flattened());
-        }
-    }
-}
-
 /// How long a round's update is.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub enum OuterStep {
@@ -314,59 +262,6 @@ pub enum OuterStep {
     Path(f64),
     /// Its coefficients have this length, however many they are ([`black_box`]).
     Unit(f64),
-}
-
-/// The origins of a round, as an aggregation rule sees them.
-#[derive(Clone, Copy, Debug)]
-pub struct Candidates<'a> {
-    /// Members in the roster.
-    pub origins: usize,
-    /// Members that may lie.
-    pub faulty: usize,
-    /// Excluded origins.
-    pub excluded: &'a [Origin],
-    /// The reputation of members from earlier rounds ([`crate::aggregation::Reputation`]).
-    pub reputation: &'a [Option<f64>],
-}
-
-/// Weighs the origins for the last round of a window. The window has the rounds that the aggregation rule looks at, from the
-/// oldest on.
-pub fn choose(manifest: &Manifest, window: &[&RoundRecords], candidates: Candidates<'_>) -> Choice {
-    let momenta = Momenta {
-        rounds: &window[window.len().saturating_sub(manifest.subspace.window as usize)..],
-        beta: f64::from(manifest.subspace.beta_permille) / 1000.0,
-        origins: candidates.origins,
-        excluded: candidates.excluded,
-        reputation: candidates.reputation,
-    };
-    let mut choice = manifest.rule().choose(&momenta, candidates.faulty);
-    if let Some(round) = window.last().filter(|_| manifest.ruleset().subspace.noise_tolerance) {
-        spare_small_members(&mut choice.weights, round.values(), candidates);
-    }
-    choice
-}
-
-/// Gives members with very few values their weight back, unless they have opposed the others in the long run. A node that probes beside
-/// backward passes agrees less with these only because it is noisier, and a liar with so few slots can do little harm.
-fn spare_small_members(weights: &mut [f64], round: &RoundValues, candidates: Candidates<'_>) {
-    let mut counts = vec![0; weights.len()];
-    round.slots.iter().flatten().for_each(|(origin, _)| counts[origin.index()] += 1);
-    let mut sorted = counts.clone();
-    sorted.sort_unstable_by(|a, b| b.cmp(a));
-    let usual = sorted.get(candidates.faulty).copied().unwrap_or(0);
-    let Some(least) = weights.iter().copied().filter(|weight| *weight > 0.0).reduce(f64::min)
-    else {
-        return;
-    };
-    for (origin, weight) in (0..).map(Origin).zip(weights) {
-        let reputation = candidates.reputation.get(origin.index()).copied().flatten();
-        if (1..usual / SMALL).contains(&counts[origin.index()])
-            && reputation.is_none_or(|own| own >= SMALL_REPUTATION_MIN)
-            && !candidates.excluded.contains(&origin)
-        {
-            *weight = weight.max(least);
-        }
-    }
 }
 
 /// What a round adds to the model, with the weights of `choice`. Up to `faulty` origins may lie.
@@ -406,37 +301,19 @@ pub fn mean_update(
 }
 
 fn pages(outer_step: OuterStep, averages: &[Option<f64>]) -> Vec<Arc<[i64]>> {
-    let (OuterStep::Length(step) | OuterStep::Path(step) | OuterStep::Unit(step)) = outer_step;
-    if outer_step == OuterStep::Unit(step) {
-        let units = black_box::normalized(averages);
-        return units.chunks(PAGE_SLOTS).map(|page| coefficients(page, -step)).collect();
-    }
-    let covered = averages.iter().flatten().count() as f64;
-    let Some(rms) = robust_rms(averages) else { return Vec::new() };
-    let rows = averages.len().min(PAGE_SLOTS) as f64;
-    let coefficient_of = |average: &Option<f64>| match (average, outer_step) {
-        (Some(average), OuterStep::Length(_)) => {
-            coefficient(-step * (average / rms).clamp(-CLIP, CLIP) / covered)
+    match outer_step {
+        OuterStep::Length(step) => update::normalized(averages, step),
+        OuterStep::Unit(step) => {
+            let units = black_box::normalized(averages);
+            units.chunks(PAGE_SLOTS).map(|page| coefficients(page, -step)).collect()
         }
-        (Some(average), _) => coefficient(-step * average.clamp(-CLIP * rms, CLIP * rms) / rows),
-        (None, _) => 0,
-    };
-    averages.chunks(PAGE_SLOTS).map(|page| page.iter().map(coefficient_of).collect()).collect()
-}
-
-/// median|v| / 0.6745, the standard deviation of a normal distribution with that median. If the median is zero, the
-/// mean magnitude. `None` if all values are zero.
-fn robust_rms(averages: &[Option<f64>]) -> Option<f64> {
-    let mut magnitudes: Vec<f64> = averages.iter().flatten().map(|v| v.abs()).collect();
-    if magnitudes.is_empty() {
-        return None;
+        OuterStep::Path(step) => {
+            let rows = averages.len().min(PAGE_SLOTS) as f64;
+            update::pages(averages, |average, rms| {
+                -step * average.clamp(-CLIP * rms, CLIP * rms) / rows
+            })
+        }
     }
-    let sum: f64 = magnitudes.iter().sum();
-    let mean = sum / magnitudes.len() as f64;
-    let middle = magnitudes.len() / 2;
-    let (_, median, _) = magnitudes.select_nth_unstable_by(middle, f64::total_cmp);
-    let rms = if *median > 0.0 { *median / 0.6745 } else { mean };
-    (rms > 0.0).then_some(rms)
 }
 
 #[cfg(test)]
@@ -444,6 +321,7 @@ mod tests {
     use super::*;
     use crate::aggregation::Rule;
     use crate::run::manifest::Subspace;
+    use crate::spsa::aggregation::{Candidates, choose};
 
     /// The order of slots in some round of a run in which all members work.
     fn dealt(manifest: &Manifest, members: u16) -> SlotOrder {

@@ -3,8 +3,8 @@
 use serde_json::Value;
 
 use crate::support::{
-    Ended, Running, clusters, csv, folder, gzip, libsvm, rumormill, run, shared, text, usually,
-    write_idx_folder,
+    Ended, Running, assert_real_bytes, clusters, csv, folder, gzip, libsvm, rumormill, run, shared,
+    text, usually, write_idx_folder,
 };
 
 /// A short run of a small model that still passes every stage.
@@ -121,7 +121,7 @@ fn json_is_one_object_with_the_fields_of_the_contract() {
 fn just_one_byte_is_a_run_of_probes() {
     let result = local(&[&SHORT[..], &["--algorithm", "justonebyte", "--nodes", "4"]].concat());
     assert_eq!(result["algorithm"], "justonebyte");
-    assert_eq!(result["wire"]["payload_bytes_per_gradient"], 1.0);
+    assert_real_bytes(&result);
     let lines = result["per_node"].as_array().unwrap();
     assert!(lines.iter().all(|line| line["gradient"] == "probe"), "{result}");
 }
@@ -132,10 +132,8 @@ fn just_one_byte_is_a_run_of_probes() {
 fn default_settings_send_one_byte_a_gradient_in_at_most_two_and_learn_the_digits() {
     let result = local(&["--rounds", "200"]);
     assert_eq!(result["nodes"], 8);
-    assert_eq!(result["wire"]["payload_bytes_per_gradient"], 1.0);
+    assert_real_bytes(&result);
     usually(application_bytes(&result) <= 2.0);
-    let transport = result["wire"]["transport_bytes_per_gradient"].as_f64().unwrap();
-    assert!(transport > application_bytes(&result), "{}", result["wire"]);
     usually(accuracy(&result) > 0.85);
 }
 
@@ -163,7 +161,7 @@ fn every_family_ends_identical() {
     {
         let result = local(&[&SHORT[..], &["--family", family, "--nodes", nodes]].concat());
         assert_eq!(result["nodes"].to_string(), nodes, "{family}");
-        assert_eq!(result["wire"]["payload_bytes_per_gradient"], 1.0, "{family}");
+        assert_real_bytes(&result);
     }
 }
 
@@ -248,7 +246,7 @@ fn sweep_of_every_aggregation_rule_ends_identical() {
 #[test]
 fn quic_carries_a_run() {
     let result = local(&[&SHORT[..], &["--nodes", "4", "--quic"]].concat());
-    assert_eq!(result["wire"]["payload_bytes_per_gradient"], 1.0);
+    assert_real_bytes(&result);
 }
 
 #[test]
@@ -258,7 +256,7 @@ fn child_processes_end_identical_over_tcp_and_quic() {
         let args = ["--nodes", "3", "--processes"];
         let result = local(&[&SHORT[..], &args, quic].concat());
         assert_eq!(result["nodes"], 3);
-        assert_eq!(result["wire"]["payload_bytes_per_gradient"], 1.0);
+        assert_real_bytes(&result);
     }
 }
 

@@ -28,8 +28,8 @@ use rumormill::protocol::message::{
 };
 use rumormill::protocol::{Config, Entry, Event, Input, Offence, Output, Protocol};
 use rumormill::run::manifest::{Founders, Manifest, OLDEST_VERSION, Subspace};
+use rumormill::spsa::lb8;
 use rumormill::subspace::job::Assignment;
-use rumormill::subspace::lb8;
 use rumormill::subspace::projected_gradient::Gradient;
 
 const RUN: RunId = RunId([7; 32]);

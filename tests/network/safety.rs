@@ -6,7 +6,8 @@ use std::process::Command;
 
 use crate::network::daemon::{LONG, PACED, address, all_identical, certified, init, node, start};
 use crate::support::{
-    Home, Running, clusters, csv, folder, number, run, text, usually, write_houses,
+    Home, Running, assert_real_bytes, clusters, csv, folder, number, run, text, usually,
+    write_houses,
 };
 
 #[test]
@@ -19,7 +20,7 @@ fn spsa_with_a_liar_ends_identical_on_a_petgraph_file() {
     assert_eq!(summary["agreement"]["identical"], true, "{summary}");
     assert_eq!(summary["faulty"][0]["kind"], "sign-flip", "{summary}");
     assert_eq!(summary["passes"]["backward"], 0, "{summary}");
-    assert_eq!(summary["wire"]["payload_bytes_per_gradient"], 1.0, "{summary}");
+    assert_real_bytes(&summary);
 }
 
 #[test]

@@ -14,8 +14,9 @@ use rumormill::model::objective::device::Device;
 use rumormill::model::objective::language::LanguageTask;
 use rumormill::model::objective::{ModelSpec, Objective, Scratch};
 use rumormill::model::params::{State, Update, coefficient};
+use rumormill::spsa::probe::Directions;
 use rumormill::subspace::projected_gradient::Gradient;
-use rumormill::subspace::projection::{Directions, projected_gradients};
+use rumormill::subspace::projection::projected_gradients;
 use rumormill_language::{Folder, LanguageModel, memory};
 
 use crate::support::data::{load, look};

@@ -16,6 +16,7 @@ use rumormill::protocol::{Config, EdgeRate, Event, GradientClock, Protocol};
 use rumormill::run::manifest::{DataMode, Manifest, MethodKind, Subspace};
 use rumormill::sparse::adamw::usual_rate;
 use rumormill::sparse::settings::Sparse;
+use rumormill::spsa::size;
 use rumormill::subspace::calibrate::{RangeTest, scales};
 use rumormill::subspace::learning_rate::StepChoice;
 use rumormill::subspace::projected_gradient::Gradient;
@@ -91,6 +92,10 @@ fn prepare(plan: &Plan, seed: u64) -> Result<(Manifest, State), Usage> {
         return Ok((manifest, base));
     }
     manifest = run.paced(manifest, &task.model, base.layout().dim());
+    if run.method == MethodKind::Spsa {
+        let row_s = plan.scenario.compute.pass_ms / 1000.0 / f64::from(task.batch.div_ceil(4));
+        manifest.spsa = Some(size::settings(&manifest, Some(row_s), None));
+    }
     manifest.check().map_err(|error| wrong(error.to_string()))?;
     let gradient = run.gradient().for_node(0);
     // Uneven projected gradients are divided by their sizes along a path of local steps.

@@ -10,10 +10,10 @@ use rumormill::base::id::{Round, Slot};
 use rumormill::data::{excerpt, listed};
 use rumormill::model::objective::Objective;
 use rumormill::run::manifest::Manifest;
+use rumormill::spsa::lb8;
+use rumormill::spsa::probe::Directions;
 use rumormill::subspace::black_box::noise::{self, NOISE_MAX};
 use rumormill::subspace::black_box::{Probes, Search, slope};
-use rumormill::subspace::lb8;
-use rumormill::subspace::projection::Directions;
 
 use super::pool::Dropped;
 use super::scratch::Listing;

@@ -39,6 +39,8 @@ pub struct Emulation {
     pub names: Vec<(NodeId, String)>,
     /// The neighbors whose messages are delayed or lost.
     pub links: Vec<(NodeId, Impairment)>,
+    /// The only nodes that may need this node's history: its neighbors that follow the protocol.
+    pub history_readers: Option<Vec<NodeId>>,
     /// The time without progress after which the node gives up, if the run can stall.
     pub standstill: Option<Duration>,
     /// Whether the node sends no gradients. It still votes, and passes messages on.

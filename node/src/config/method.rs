@@ -66,6 +66,9 @@ impl RunArgs {
     /// # Errors
     /// They belong to different methods.
     pub(super) fn named_method(&self, choice: GradientChoice) -> Result<Option<MethodKind>> {
+        if self.probes.is_some() && !self.is_spsa() {
+            return Err(usage("--probes is for SPSA; add --method spsa, or leave it out"));
+        }
         // These flags are older than the sparse method, and mean something else there.
         let is_older = self.step != StepChoice::Auto
             || self.selection.is_some()

@@ -28,6 +28,7 @@ pub mod run_file;
 #[cfg(feature = "language")]
 pub mod scorer;
 pub(crate) mod script;
+pub(crate) mod spsa;
 pub mod task;
 pub mod ticket;
 pub(crate) mod topology;

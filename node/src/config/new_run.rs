@@ -18,6 +18,7 @@ use rumormill::run::manifest::{
     DataMode, Founders, LocalSteps, Manifest, MethodKind, SLOTS_MAX, Subspace,
     usual_rounds_per_height,
 };
+use rumormill::spsa::size;
 use rumormill::subspace::calibrate::{RangeTest, TRIALS, scales};
 use rumormill::subspace::learning_rate::{LocalStepsChoice, StepChoice};
 use rumormill::subspace::projected_gradient::Gradient;
@@ -111,6 +112,9 @@ impl RunArgs {
             run.check_sparse(nodes)?;
             run.time_gradient(Gradient::Backprop)?;
         } else {
+            if method == MethodKind::Spsa {
+                self.plan_spsa(&mut run)?;
+            }
             self.calibrate(&mut run, &length, nodes, choice)?;
         }
         let gradient_s = round_s(&run.spec, run.measuring_s, nodes);
@@ -157,8 +161,8 @@ impl RunArgs {
         let search_s = limit_s.map_or(f64::INFINITY, |limit_s| SEARCH_SHARE * limit_s);
         let mut range_test = range_test(run, gradient)?;
         // A trial has a forward pass more than a step.
-        let trial_s = 1.4 * round_s(&run.spec, run.measuring_s, 1) * range_test.rows() as f64
-            / f64::from(run.manifest.batch);
+        let trial_s = 1.4 * round_s(&run.spec, run.measuring_s, 1)
+            / range_test.trials_per_gradient(&run.manifest);
         // Trials on a network with random weights are mostly noise: they gave a ResNet a tenth of a good learning rate.
         let is_noisy = self.inputs.program.is_some() && run.manifest.has_local_steps();
         let searches = !is_noisy && TRIALS as f64 * trial_s < search_s;
@@ -286,7 +290,7 @@ impl RunArgs {
             anneals: length.validation_rows > 0 && defaults::anneals(self, spec, method),
             rounds_per_height: self
                 .rounds_per_height
-                .unwrap_or(usual_rounds_per_height(members, audit_permille > 0)),
+                .unwrap_or(usual_rounds_per_height(members, audit_permille > 0 && !self.is_spsa())),
             faulty: self.tolerate,
             founders,
             continues: (self.from.is_some() || self.inputs.program.is_some())
@@ -339,8 +343,8 @@ impl RunArgs {
         let started = Instant::now();
         let exponent = range_test.scale_exponent(Round(0));
         let used_cores = if run.spec.is_built_in() { 1 } else { cores() };
-        run.measuring_s = started.elapsed().as_secs_f64() * f64::from(batch)
-            / range_test.rows() as f64
+        run.measuring_s = started.elapsed().as_secs_f64()
+            * range_test.trials_per_gradient(&run.manifest)
             * used_cores as f64;
         run.manifest.subspace.scale_exponent = exponent;
         Ok(())
@@ -374,6 +378,9 @@ impl Prepared {
         let base = State::from_base(objective.tensors(), objective.base(self.manifest.seed))?;
         self.manifest.subspace.slots_per_round = usual_slots(base.layout().dim());
         self.manifest.subspace.scales.clear();
+        let fixed = self.manifest.spsa.filter(|spsa| spsa.fixed).map(|spsa| spsa.probes);
+        self.manifest.spsa =
+            Some(size::settings(&self.manifest, size::modelled_row_s(&*objective), fixed));
         self.task = TrainingTask::new(objective, &self.dataset, base);
         self.manifest.base_hash = self.task.hash_of(&self.task.base);
         let mut trials = range_test(self, Gradient::Probe)?;
@@ -393,7 +400,8 @@ impl Prepared {
             busy("measuring how fast this machine is", || range_test.scale_exponent(Round(round)));
             shortest_s = shortest_s.min(started.elapsed().as_secs_f64());
         }
-        self.measuring_s = shortest_s * if self.spec.is_built_in() { 1.0 } else { cores() as f64 };
+        let gradient_s = shortest_s * range_test.trials_per_gradient(&self.manifest);
+        self.measuring_s = gradient_s * if self.spec.is_built_in() { 1.0 } else { cores() as f64 };
         Ok(())
     }
 }

@@ -92,6 +92,10 @@ pub struct RunArgs {
     /// 16384, fewer for models with fewer than 4096 parameters]
     #[arg(long, value_name = "SLOTS")]
     pub slots_per_round: Option<u32>,
+    /// With --method spsa: probes of each member in a round, rounded down to a multiple of the members
+    /// that share a slot [default: follows the members' speed and links]
+    #[arg(long, value_name = "N", conflicts_with_all = ["minimize", "script"], value_parser = clap::value_parser!(u16).range(1..))]
+    pub probes: Option<u16>,
     /// Members that measure each slot. More members per slot teach the model more per round, and cost more bytes
     /// [default: 1; 3 with every aggregation rule except mean; 4 for language models with up to 65536 trained parameters]
     #[arg(long)]

@@ -160,6 +160,10 @@ const RUN_COMMENTS: &[(&str, &str)] = &[
         "The function that is minimized: its calls by all members, a member's pairs per round, and sigma as counts of parameters with \
          their value. `batch` is the number of seeds that measure the last model.",
     ),
+    (
+        "spsa",
+        "A member's most probes in the first rounds, their rows, and whether all rounds keep that size.",
+    ),
     ("guard", "Whether updates that make the loss far worse are rolled back."),
     (
         "baseline",

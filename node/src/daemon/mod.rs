@@ -225,6 +225,7 @@ impl Daemon {
                 instance: setup.instance,
             },
         };
+        daemon.sync.history_readers = emulation.history_readers;
         daemon.reports.graph_tolerance = emulation.tolerance;
         daemon.peers.seek(&mut daemon.network);
         if daemon.protocol.is_started() {

@@ -15,7 +15,7 @@ use tokio::sync::mpsc;
 use tracing::warn;
 
 use crate::storage::file::write_atomically;
-use crate::storage::log::{Store, StoreError};
+use crate::storage::log::{Store, StoreError, open_height};
 
 /// Maximum number of bytes of frames that wait for the disk. Further frames are dropped, and the protocol is told.
 const WAITING_MAX: usize = 64 << 20;
@@ -75,7 +75,10 @@ impl<T: Send + 'static> Disk<T> {
         self.appended += 1;
         match &mut self.place {
             Runner::Here(store) => {
-                store.append(&entry);
+                // Own records and votes serve a restart, which a log in memory does not outlast.
+                if open_height(&entry).is_none() {
+                    store.append(&entry);
+                }
                 self.written = self.appended;
             }
             // If the thread has ended, it has already said why.

@@ -411,6 +411,20 @@ impl Store {
         Ok(())
     }
 
+    /// Drops the heights before this one from a log in memory. A log on disk needs them for a restart.
+    ///
+    /// # Errors
+    /// Those of [`Store::compact`].
+    pub fn forget_before(&mut self, height: u64) -> Result<(), StoreError> {
+        let dropped = height.saturating_sub(self.first) as usize;
+        if !self.is_in_memory() || !(1..self.index.len()).contains(&dropped) {
+            return Ok(());
+        }
+        self.index.drain(..dropped);
+        self.first = height;
+        self.compact(height, None)
+    }
+
     /// Reads the entry that begins at byte `start`. Returns it with the length of its payload.
     fn entry_at(&mut self, start: u64) -> Result<(Entry, usize), StoreError> {
         let header =
@@ -772,6 +786,22 @@ mod tests {
         assert_eq!(count(|entry| matches!(entry, Entry::Own { .. })), 11);
         assert_eq!(heights(&mut store).len(), 21);
         assert!(!directory.path().join("ledger.log.next").exists());
+    }
+
+    #[test]
+    fn only_a_log_in_memory_forgets_heights_without_a_snapshot() {
+        let directory = tempfile::tempdir().unwrap();
+        for (mut store, first) in [(open(&directory).unwrap().0, 0), (Store::memory(), 15)] {
+            for height in 0..20 {
+                store.append(&certified(height));
+            }
+            store.flush().unwrap();
+            let len = store.len;
+            store.forget_before(15).unwrap();
+            assert_eq!(store.first(), first);
+            assert_eq!(store.len, len * (20 - first) / 20);
+            assert_eq!(store.history(17, usize::MAX)[0].block.height, 17);
+        }
     }
 
     #[test]

@@ -13,6 +13,7 @@ use rumormill::fault::value::Lie;
 use rumormill::fault::wire::ProtocolAttack;
 use rumormill::model::objective::{Scratch, Split};
 use rumormill::protocol::{GradientClock, Input};
+use rumormill::spsa::size::modelled_row_s;
 use rumormill_simulator::link::LinkModel;
 use rumormill_simulator::network::Simulation;
 use rumormill_simulator::trainer::{Auditors, LearningTask, ModelTrainer, NodeSpec};
@@ -28,8 +29,9 @@ use crate::verdict::outcome::{End, Outcome, worst};
 /// A simulated network with real models.
 pub type Network = Simulation<ModelTrainer>;
 
-/// The simulated time between two looks at the nodes.
+/// The simulated time between two looks at the nodes: usually, and with the short rounds of SPSA.
 const SLICE: Time = Time::from_millis(100);
+const SPSA_SLICE: Time = Time::from_millis(10);
 
 /// The least simulated seconds without progress after which a run has stalled.
 const STANDSTILL_S: f64 = 120.0;
@@ -79,6 +81,11 @@ pub fn network(plan: &LocalPlan) -> Result<Network> {
         trainer(plan)?,
     );
     network.keeps_logs = false;
+    if let Some(row_s) = manifest.spsa.and(modelled_row_s(&**plan.prepared.task.objective()?)) {
+        for node in &mut network.nodes {
+            node.pass_time = Time::from_secs_f64(row_s * f64::from(manifest.batch.div_ceil(4)));
+        }
+    }
     for edge in plan.topology.edges() {
         if let Some(Impairment { latency, loss }) = Impairment::of(edge) {
             let latency = usual.latency + Time::from_secs_f64(latency.as_secs_f64());
@@ -162,7 +169,7 @@ pub fn observe(
         if is_stopped() {
             return Outcome { end: End::Stopped, ..Outcome::default() };
         }
-        until = until + SLICE;
+        until = until + if network.manifest.spsa.is_some() { SPSA_SLICE } else { SLICE };
         network.run(until);
         let up = Vec::from_iter(
             honest.iter().copied().filter(|&node| network.nodes[node].protocol.is_some()),

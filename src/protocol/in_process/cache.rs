@@ -13,7 +13,8 @@ use crate::consensus::block::{CertifiedSegment, ProposalDigest};
 use crate::consensus::ledger::VerifiedSegments;
 use crate::protocol::agreed::Successor;
 use crate::protocol::run_state::RunState;
-use crate::subspace::round::{RoundUpdate, SlotOrder};
+use crate::spsa::update::RoundUpdate;
+use crate::subspace::round::SlotOrder;
 
 /// Results shared by the protocols of one run and process.
 #[derive(Clone, Debug, Default)]

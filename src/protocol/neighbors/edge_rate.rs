@@ -4,6 +4,7 @@ use super::super::run::Run;
 use super::super::{EDGE_RATE_MAX, EDGE_RATE_MIN, EdgeRate};
 use super::Neighbors;
 use crate::base::id::NodeId;
+use crate::spsa::size::LinkTimes;
 
 /// Exchanges per second while a run gathers founders or ends. Then latency matters more than bytes.
 const EDGE_RATE_WAITING: f64 = 20.0;
@@ -60,9 +61,19 @@ impl Neighbors {
     /// The median round trip time of all links but one, in seconds.
     pub(super) fn round_trip_without(&self, left_out: Option<&NodeId>) -> f64 {
         let others = self.all.iter().filter(|(peer, _)| Some(*peer) != left_out);
-        let mut all: Vec<f64> =
-            others.filter_map(|(_, link)| link.exchanges.round_trip_s).collect();
-        all.sort_unstable_by(f64::total_cmp);
-        all.get(all.len() / 2).copied().unwrap_or(0.0)
+        median(others.filter_map(|(_, link)| link.exchanges.round_trip_s))
     }
+
+    /// The medians over all links of their shortest and their usual round trips.
+    pub(in crate::protocol) fn link_times(&self) -> LinkTimes {
+        let shortest_s = median(self.all.values().filter_map(|link| link.exchanges.shortest_s));
+        LinkTimes { shortest_s, mean_s: self.round_trip_s() }
+    }
+}
+
+/// The upper median, or zero without any values.
+fn median(values: impl Iterator<Item = f64>) -> f64 {
+    let mut all = Vec::from_iter(values);
+    all.sort_unstable_by(f64::total_cmp);
+    all.get(all.len() / 2).copied().unwrap_or(0.0)
 }

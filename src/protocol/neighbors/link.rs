@@ -53,6 +53,8 @@ pub(super) struct Exchanges {
     pub(super) answered_at: Option<u64>,
     /// Mean time from opening an exchange to its answer, in seconds.
     pub(super) round_trip_s: Option<f64>,
+    /// The shortest of those times.
+    pub(super) shortest_s: Option<f64>,
 }
 
 /// The numbers of frames. They show which frames were lost.
@@ -163,6 +165,7 @@ impl Link {
                 opened_at: 0,
                 answered_at: None,
                 round_trip_s: None,
+                shortest_s: None,
             },
             announcing: Announcing::default(),
             frames: LinkFrames { send_full: true, ..LinkFrames::default() },

@@ -122,6 +122,7 @@ impl Neighbors {
                 return;
             }
             let took = now.since(opened).as_secs_f64();
+            link.exchanges.shortest_s = Some(link.exchanges.shortest_s.unwrap_or(took).min(took));
             link.exchanges.round_trip_s =
                 link.exchanges.round_trip_s.map(|mean| mean + (took - mean) / 8.0).or(Some(took));
         }

@@ -10,19 +10,21 @@ use bincode::{Decode, Encode, impl_borrow_decode};
 
 use crate::base::codec;
 use crate::run::manifest::{
-    Admission, Founders, HARDENED_VERSION, JSON_LEN_MAX, LOCAL_STEPS_VERSION, Manifest,
-    ManifestError, OLDEST_VERSION, PROTOCOL_VERSION, REFERENCES_VERSION, VERDICTS_VERSION,
-    is_default, require,
+    Admission, DIRECT_VERSION, Founders, HARDENED_VERSION, JSON_LEN_MAX, LOCAL_STEPS_VERSION,
+    Manifest, ManifestError, MethodKind, OLDEST_VERSION, PROTOCOL_VERSION, REFERENCES_VERSION,
+    VERDICTS_VERSION, is_default, require,
 };
 use crate::sparse::settings::Sparse;
+use crate::spsa::size;
 
 /// Runs of these versions go on. The others were never released.
-const VERSIONS: [u16; 6] = [
+const VERSIONS: [u16; 7] = [
     OLDEST_VERSION,
     LOCAL_STEPS_VERSION,
     HARDENED_VERSION,
     REFERENCES_VERSION,
     VERDICTS_VERSION,
+    DIRECT_VERSION,
     PROTOCOL_VERSION,
 ];
 
@@ -120,7 +122,10 @@ impl Manifest {
     }
 
     /// These settings with the rules that a new run gets. The caller knows whether the run `can_have_guard`.
-    pub fn with_newest_rules(self, can_have_guard: bool) -> Manifest {
+    pub fn with_newest_rules(mut self, can_have_guard: bool) -> Manifest {
+        if self.method == MethodKind::Spsa && !self.is_black_box() && self.spsa.is_none() {
+            self.spsa = Some(size::settings(&self, None, None));
+        }
         if self.version > HARDENED_VERSION {
             return Manifest { version: PROTOCOL_VERSION, ..self };
         }
@@ -196,6 +201,11 @@ impl Manifest {
                 || !self.black_box.as_ref().is_some_and(|settings| settings.needs_protocol_23()),
             "version",
             "must be above {VERDICTS_VERSION} for bounds and probes that adapt"
+        );
+        require!(
+            version > DIRECT_VERSION || self.spsa.is_none(),
+            "version",
+            "must be above {DIRECT_VERSION} for the settings in spsa"
         );
         let has_guests = matches!(self.founders, Founders::Minimum(2..));
         require!(

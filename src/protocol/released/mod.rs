@@ -1,4 +1,4 @@
-//! The rules and bytes of the released protocols 15 and 19 to 22.
+//! The rules and bytes of the released protocols 15 and 19 to 23.
 //!
 //! **This folder is frozen.** Opening the log of such a run computes each height again, and must find the same bits.
 //! `src/simulator/network/released.rs` and `tests/compatibility/` pin that.
@@ -15,12 +15,14 @@ pub(super) use judge::ReleasedJudge;
 
 use crate::model::math::Math;
 use crate::run::manifest::{
-    HARDENED_VERSION, LOCAL_STEPS_VERSION, Manifest, OLDEST_VERSION, REFERENCES_VERSION,
-    VERDICTS_VERSION,
+    DIRECT_VERSION, HARDENED_VERSION, LOCAL_STEPS_VERSION, Manifest, OLDEST_VERSION,
+    REFERENCES_VERSION, VERDICTS_VERSION,
 };
 use crate::run::ruleset::{Ruleset, SparseRuleset, SubspaceRuleset};
 
-const RELEASE_0_5: Ruleset = Ruleset { common_validation: false, ..Ruleset::PRESENT };
+const RELEASE_0_6: Ruleset = Ruleset::PRESENT;
+
+const RELEASE_0_5: Ruleset = Ruleset { common_validation: false, ..RELEASE_0_6 };
 
 const RELEASE_0_4: Ruleset = Ruleset {
     resting_votes: false,
@@ -70,6 +72,7 @@ impl Manifest {
             HARDENED_VERSION => &RELEASE_0_3,
             REFERENCES_VERSION => &RELEASE_0_4,
             VERDICTS_VERSION => &RELEASE_0_5,
+            DIRECT_VERSION => &RELEASE_0_6,
             _ => &Ruleset::PRESENT,
         }
     }

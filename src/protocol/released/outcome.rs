@@ -46,6 +46,9 @@ const CALLS: f64 = -8.0;
 /// The section with the search of a black box whose probes adapt.
 const SEARCH: f64 = -9.0;
 
+/// The section with the size of SPSA's rounds.
+const ROUND_SIZE: f64 = -10.0;
+
 /// The fields of the sparse method that protocol 20 has. All its records are references.
 struct Sparse20<T>(T);
 
@@ -195,6 +198,9 @@ impl Encode for HeightOutcome {
         if let Some(search) = &first.search {
             (SEARCH, search).encode(encoder)?;
         }
+        if let Some(size) = first.size_next {
+            (ROUND_SIZE, size).encode(encoder)?;
+        }
         (first.lengths.squares, &first.audits, &self.distrusted, &first.reputation).encode(encoder)
     }
 }
@@ -252,6 +258,10 @@ impl<Context> Decode<Context> for HeightOutcome {
         }
         if next == SEARCH {
             (first.search, next) = (Some(Decode::decode(decoder)?), Decode::decode(decoder)?);
+        }
+        if next == ROUND_SIZE {
+            first.size_next = Some(Decode::decode(decoder)?);
+            next = Decode::decode(decoder)?;
         }
         first.lengths.squares = next;
         (first.audits, distrusted, first.reputation) = Decode::decode(decoder)?;

@@ -3,7 +3,7 @@
 use crate::aggregation::{Aggregator, Choice, Momenta, Rule, nearest};
 use crate::protocol::agreed::HeightSettings;
 use crate::run::manifest::Manifest;
-use crate::subspace::lb8;
+use crate::spsa::lb8;
 
 /// A record stands for at most the inverse of this number of slots.
 const FILLED_MIN: f64 = 0.25;

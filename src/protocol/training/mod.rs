@@ -1,7 +1,7 @@
 //! The training methods, as clients of consensus. Each implements the seam: `method` for its work, and `rules` for its rules.
 
+mod projected;
 pub(super) mod sparse;
-mod subspace;
 
 use super::method::Method;
 use super::rules::{MethodRules, Rules};
@@ -9,14 +9,14 @@ use super::run::Run;
 use crate::base::id::Round;
 use crate::base::keys::Scheme;
 use crate::run::manifest::Manifest;
+use projected::{ProjectedRules, ProjectedTraining};
 pub use sparse::Commitment;
 use sparse::{SparseRules, SparseTraining};
-use subspace::{SubspaceRules, SubspaceTraining};
 
 /// The rules of a run, with those of its method.
 pub(super) fn rules(manifest: Manifest, scheme: Scheme) -> Rules {
     let method: &dyn MethodRules =
-        if manifest.sparse.is_some() { &SparseRules } else { &SubspaceRules };
+        if manifest.sparse.is_some() { &SparseRules } else { &ProjectedRules };
     Rules::new(manifest, scheme, method)
 }
 
@@ -27,7 +27,7 @@ impl Training {
     pub(super) fn new(run: &Run) -> Training {
         Training(match run.rules.manifest.sparse {
             Some(_) => Box::new(SparseTraining::new(&run.rules.manifest)),
-            None => Box::new(SubspaceTraining::new(run)),
+            None => Box::new(ProjectedTraining::new(run)),
         })
     }
 

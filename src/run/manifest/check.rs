@@ -68,6 +68,7 @@ impl Manifest {
             ("decay_from_permille", self.decay_from_permille.into(), 0, 1000),
         ])?;
         self.check_subspace()?;
+        self.check_spsa()?;
         self.check_black_box()?;
         self.check_founders()
     }

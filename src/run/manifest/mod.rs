@@ -6,6 +6,7 @@
 mod black_box;
 mod check;
 mod sparse;
+mod spsa;
 mod subspace;
 
 pub use black_box::{
@@ -14,6 +15,7 @@ pub use black_box::{
 };
 pub use check::ManifestError;
 pub(crate) use check::require;
+pub use spsa::Spsa;
 pub use subspace::{
     HEIGHT_LEN_MAX, LOCAL_STEPS_MAX, LocalSteps, Overrides, PROBES, SEGMENT_LEN_MAX, SLOTS_MAX,
     Subspace,
@@ -33,7 +35,7 @@ use crate::run::{guard, stopping};
 use crate::sparse::settings::Sparse;
 
 /// The version of protocol and manifest. `ARCHITECTURE.md` lists the version of each release.
-pub const PROTOCOL_VERSION: u16 = 23;
+pub const PROTOCOL_VERSION: u16 = 24;
 
 /// The version of release 0.1.0.
 pub const OLDEST_VERSION: u16 = 15;
@@ -49,6 +51,9 @@ pub const REFERENCES_VERSION: u16 = 21;
 
 /// The version of release 0.5.0.
 pub const VERDICTS_VERSION: u16 = 22;
+
+/// The version of release 0.6.0.
+pub const DIRECT_VERSION: u16 = 23;
 
 /// Maximum length of a manifest's JSON, in bytes. With the most founders, it has about 300 kB. Parsing allocates a multiple of it.
 pub(crate) const JSON_LEN_MAX: usize = 1 << 19;
@@ -213,6 +218,9 @@ pub struct Manifest {
     /// The settings of a black box, if the run minimizes one.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub black_box: Option<BlackBox>,
+    /// The settings of SPSA. A run of that method without them has the subspace method's rules.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub spsa: Option<Spsa>,
 }
 
 pub(crate) fn is_default<T: Default + PartialEq>(value: &T) -> bool {
@@ -290,6 +298,7 @@ impl Manifest {
             subspace: Subspace::default(),
             sparse: None,
             black_box: None,
+            spsa: None,
         }
     }
 

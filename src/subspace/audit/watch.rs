@@ -94,7 +94,7 @@ impl AuditScores<'_> {
 mod tests {
     use super::super::Sample;
     use super::*;
-    use crate::subspace::lb8;
+    use crate::spsa::lb8;
 
     /// The watch of six members, after each has repeated the first five. Member 4 sends the opposite, if it `lies`.
     fn watch(lies: bool, working: u16) -> Watch {

@@ -9,7 +9,7 @@ use crate::base::sample::KeyedRng;
 use crate::model::objective::Objective;
 use crate::model::params::{End, Layout, State, TensorSpec};
 use crate::run::manifest::BlackBox;
-use crate::subspace::projection::Directions;
+use crate::spsa::probe::Directions;
 
 /// Binary logarithm of the unit of a model whose probes do not adapt, in sigmas. The range is then about a million sigmas to
 /// either side.

@@ -25,9 +25,9 @@ pub use bounds::Axis;
 pub use domain::{Domain, Probes, START_MAX, slope};
 pub use search::{Findings, Pair, Search};
 
-use super::lb8;
 use super::learning_rate::Distance;
 use crate::run::manifest::{BlackBox, FIRST_RATE};
+use crate::spsa::lb8;
 
 /// No difference counts for more than this many medians. So one lucky episode does not decide a round.
 const CLIP: f64 = 2.0;

@@ -1,7 +1,7 @@
 //! The byte of a projected gradient.
 
 use anyhow::{Context, Result};
-use rumormill::subspace::lb8;
+use rumormill::spsa::lb8;
 use serde::Deserialize;
 use serde_json::Value;
 

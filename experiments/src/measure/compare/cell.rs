@@ -54,8 +54,10 @@ pub enum Method {
     Backprop,
     /// rumormill; every other node runs forward passes only.
     Mixed,
-    /// rumormill; all nodes run forward passes only.
+    /// rumormill's subspace method; all nodes run forward passes only.
     Probe,
+    /// rumormill's SPSA with MoNNA. A probe costs as much as one of the other methods.
+    Spsa,
     /// *Just One Byte*: forward passes only, and a barrier after each round.
     JustOneByte,
     /// DeComFL.
@@ -102,6 +104,7 @@ impl Method {
             Method::Backprop => ("rumormill", Algorithm::Rumormill),
             Method::Mixed => ("rumormill, mixed", Algorithm::Rumormill),
             Method::Probe => ("rumormill, probes", Algorithm::Rumormill),
+            Method::Spsa => ("rumormill, SPSA", Algorithm::Rumormill),
             Method::JustOneByte => ("Just One Byte", Algorithm::Rumormill),
             Method::Decomfl => ("DeComFL", Algorithm::Decomfl),
             Method::Seedflood => ("SeedFlood", Algorithm::Seedflood),
@@ -128,9 +131,9 @@ impl Method {
 
     /// The color in the figure: rumormill, other methods that send projected gradients, and methods that send vectors.
     pub(crate) fn tone(self) -> Tone {
-        use Method::{Backprop, Decomfl, JustOneByte, Mixed, Probe, Seedflood, Sparse};
+        use Method::{Backprop, Decomfl, JustOneByte, Mixed, Probe, Seedflood, Sparse, Spsa};
         match self {
-            Sparse | Backprop | Mixed | Probe => Tone::Blue,
+            Sparse | Backprop | Mixed | Probe | Spsa => Tone::Blue,
             JustOneByte | Decomfl | Seedflood => Tone::Orange,
             _ => Tone::Gray,
         }
@@ -384,7 +387,7 @@ impl Cell {
         run.step = StepChoice::Auto;
         run.audit_permille = AUDITS;
         run.gradient = match self.method {
-            Method::Probe | Method::JustOneByte => Gradients::Probe,
+            Method::Probe | Method::Spsa | Method::JustOneByte => Gradients::Probe,
             Method::Mixed => Gradients::Mixed,
             _ => Gradients::Backprop,
         };
@@ -393,6 +396,10 @@ impl Cell {
         }
         if self.method == Method::JustOneByte {
             (run.staleness, run.audit_permille) = (Some(1), 0);
+        }
+        if self.method == Method::Spsa {
+            run.method = manifest::MethodKind::Spsa;
+            run.audit_permille = 0;
         }
         if scenario.algorithm != Algorithm::Rumormill {
             scenario.time_s = Some(seconds);

@@ -2,8 +2,9 @@
 
 use std::sync::Arc;
 
+use rumormill::spsa::probe::Directions;
 use rumormill::subspace::projected_gradient::Gradient;
-use rumormill::subspace::projection::{Directions, projected_gradients};
+use rumormill::subspace::projection::projected_gradients;
 use rumormill_model::direction::{Basis, PAGE_SLOTS, Page};
 use rumormill_model::objective::Minibatch;
 use rumormill_model::objective::device::Device;

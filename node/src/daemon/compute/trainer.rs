@@ -520,6 +520,7 @@ mod tests {
             gradient,
             path: None,
             probes: None,
+            spsa_rows: None,
         };
         trainer.measure(assignment.clone());
         assert!(results.blocking_recv().is_none());

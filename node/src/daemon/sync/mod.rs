@@ -85,6 +85,8 @@ pub(crate) struct StateSync {
     /// Certified heights of the last model that was due for a signature.
     named_then: u64,
     retain_heights: u64,
+    /// See [`Emulation::history_readers`](crate::config::emulation::Emulation::history_readers).
+    pub(crate) history_readers: Option<Vec<NodeId>>,
     /// Heights certified when the log was last checked for old entries.
     compacted_then: u64,
     downloads: download::Downloads,
@@ -114,6 +116,7 @@ impl StateSync {
             named,
             named_then: 0,
             retain_heights,
+            history_readers: None,
             compacted_then: 0,
             downloads: Default::default(),
             project,

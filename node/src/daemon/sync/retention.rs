@@ -1,5 +1,6 @@
 //! When a node drops old history from its disk: the log and the large records before a checkpoint that the voters have signed.
 
+use std::collections::BTreeMap;
 use std::path::Path;
 use std::time::Instant;
 
@@ -51,11 +52,13 @@ impl StateSync {
         });
         let (handovers, revocable) =
             (protocol.deciding().sync.handovers(height), protocol.rules().revocable());
+        let unread = self.first_unread(protocol).min(settled);
         disk.run(move |store| {
             let done = match base.filter(|_| settled > store.first() + spared) {
                 Some((directory, chain)) => {
                     drop_history(store, &directory, height, chain, handovers)
                 }
+                None if store.is_in_memory() => store.forget_before(unread).map_err(Into::into),
                 None if store.has_grown() => store.compact(settled, None).map_err(Into::into),
                 None => Ok(()),
             };
@@ -66,6 +69,14 @@ impl StateSync {
             store.records.forget(store.first().saturating_sub(revocable));
             None
         });
+    }
+
+    /// The first height that another node may still ask for.
+    fn first_unread(&self, protocol: &Protocol) -> u64 {
+        let Some(readers) = &self.history_readers else { return 0 };
+        let certified = BTreeMap::from_iter(protocol.neighbors().greeted());
+        let all = readers.iter().map(|reader| certified.get(reader).copied().unwrap_or(0));
+        all.min().unwrap_or(u64::MAX)
     }
 }
 

@@ -255,6 +255,12 @@ impl LocalPlan {
                 all[edge.b].links.push((ids[edge.a], link));
             }
         }
+        for (node, emulation) in all.iter_mut().enumerate() {
+            let follows =
+                |other: &usize| self.fault(*other).is_none_or(|fault| fault.kind.is_value());
+            let readers = self.topology.neighbors(node).into_iter().filter(follows);
+            emulation.history_readers = Some(readers.map(|reader| ids[reader]).collect());
+        }
         for &node in &self.abstaining {
             all[node].abstains = true;
         }

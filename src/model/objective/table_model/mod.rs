@@ -33,8 +33,8 @@ use self::convolution::{Convolutions, NetworkSizes};
 use self::goal::Goal;
 use self::layer::Layer;
 use super::{
-    BatchedProbes, CLIP, Evaluation, ModelSpec, Objective, PARAMETERS_MAX, Scratch, Split, TensorSpec,
-    mean_in_parts,
+    BatchedProbes, CLIP, Evaluation, ModelSpec, Objective, PARAMETERS_MAX, Scratch, Split,
+    TensorSpec, mean_in_parts,
 };
 use crate::math::Math;
 use crate::params::{End, State};

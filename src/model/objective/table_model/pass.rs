@@ -89,7 +89,12 @@ impl TableModel {
     }
 
     /// The mean loss over rows of the training table, without the penalty.
-    pub(super) fn loss_in_blocks(&self, params: &[f32], rows: &[u32], scratch: &mut Scratch) -> f64 {
+    pub(super) fn loss_in_blocks(
+        &self,
+        params: &[f32],
+        rows: &[u32],
+        scratch: &mut Scratch,
+    ) -> f64 {
         self.pass(params, scratch).sum(rows, |goal, outputs| goal.loss(outputs)) / rows.len() as f64
     }
 

@@ -118,7 +118,13 @@ impl<S: Simd> Changes<S> {
 
     /// Writes the layer's outputs at a slot of the span, but no value below `floor`.
     #[inline(always)]
-    pub(super) fn add_to(&mut self, base: &[S::f32s], slot: usize, floor: f32, out: &mut [S::f32s]) {
+    pub(super) fn add_to(
+        &mut self,
+        base: &[S::f32s],
+        slot: usize,
+        floor: f32,
+        out: &mut [S::f32s],
+    ) {
         let simd = self.simd;
         let sign_slot = slot & !(usize::MAX << self.spans.sign_bits);
         lanes::perturb(simd, None, &self.ones, 0, sign_slot, &mut self.signs);

@@ -51,9 +51,15 @@ impl WithSimd for Forward<'_> {
                     changes.compute(&base.tile.inputs);
                     for (&slot, sums) in slots.iter().zip(&mut sums[done..]) {
                         upper.perturb(self.weights, self.steps, slot);
-                        changes.add_to(&base.first_outputs, slot, upper.floor, &mut upper.values[0]);
+                        changes.add_to(
+                            &base.first_outputs,
+                            slot,
+                            upper.floor,
+                            &mut upper.values[0],
+                        );
                         let change = simd.sub_f32s(upper.losses(&base.tile), base.losses);
-                        let sum = &mut S::as_mut_simd_f32s(sums).0[number % (WIDEST / S::F32_LANES)];
+                        let sum =
+                            &mut S::as_mut_simd_f32s(sums).0[number % (WIDEST / S::F32_LANES)];
                         *sum = simd.mul_add_e_f32s(change, base.tile.mask(), *sum);
                     }
                 }

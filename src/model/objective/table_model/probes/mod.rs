@@ -67,7 +67,14 @@ impl TableModel {
         Dataset::offset_logits(self.logit_offsets(), &mut weights[last_bias..]);
         let spans = Spans::cheapest(&self.layers[0], slots);
         let mut changes = in_threads(slots, threads, |slots| {
-            arch.dispatch(Forward { model: self, weights: &weights, steps: &steps, spans, slots, batch })
+            arch.dispatch(Forward {
+                model: self,
+                weights: &weights,
+                steps: &steps,
+                spans,
+                slots,
+                batch,
+            })
         });
         for change in &mut changes {
             *change /= batch.len() as f64;
@@ -109,7 +116,8 @@ impl TableModel {
             let mut weights = vec![0.0; self.dim()];
             let mut losses = Vec::new();
             for direction in directions {
-                let end = direction.as_ref().map(|direction| End { direction, epsilon_log2, plus: true });
+                let end =
+                    direction.as_ref().map(|direction| End { direction, epsilon_log2, plus: true });
                 state.write(end, &mut weights);
                 losses.push(self.loss_in_blocks(&weights, batch, &mut scratch));
             }

@@ -18,7 +18,8 @@ const ROWS: usize = 40;
 fn model(kind: usize, widths: &[usize], has_bytes: bool, rng: &mut KeyedRng) -> TableModel {
     let shape = (ROWS, widths[0]);
     let features = if has_bytes {
-        let values = Array2::from_shape_simple_fn(shape, || rng.index(900).saturating_sub(700) as u8);
+        let values =
+            Array2::from_shape_simple_fn(shape, || rng.index(900).saturating_sub(700) as u8);
         Features::U8 { values, scale: 0.01, offset: -0.2 }
     } else {
         Features::F32(Array2::from_shape_simple_fn(shape, || rng.symmetric(2.0)))

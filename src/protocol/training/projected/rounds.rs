@@ -7,10 +7,11 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use super::SubspaceTraining;
+use super::ProjectedTraining;
 use super::records::{Records, weightless};
 use super::references::{self, Heard};
 use super::searching::Searches;
+use super::subspace::{clipped_updates, outer_step};
 use crate::aggregation::{RoundRecords, Rule};
 use crate::base::digest::ChainDigest;
 use crate::base::id::{Height, Origin, Round};
@@ -19,15 +20,14 @@ use crate::model::params::scaled;
 use crate::protocol::agreed::HeightSettings;
 use crate::protocol::deciding::Deciding;
 use crate::protocol::run::Run;
-use crate::protocol::{Event, Output, Rules, released};
+use crate::protocol::{Event, Output, Rules};
 use crate::run::guard::Rollback;
 use crate::run::manifest::Manifest;
+use crate::spsa::aggregation::{Candidates, choose};
+use crate::spsa::update::RoundUpdate;
 use crate::subspace::job::PageChange;
 use crate::subspace::outer_momentum::{MOMENTUM_ROUNDS, momentum_factor};
-use crate::subspace::projected_gradient::Gradient;
-use crate::subspace::round::{
-    Candidates, MemberUpdates, OuterStep, RoundUpdate, SlotOrder, choose, mean_update, round_update,
-};
+use crate::subspace::round::{SlotOrder, mean_update, round_update};
 
 /// With more members, one of them changes a round so little that it is not worth reading all records again.
 const MANY_MEMBERS: usize = 256;
@@ -171,7 +171,7 @@ fn heard(manifest: &Manifest, settings: &HeightSettings, window: &[&RoundRecords
         if matches!(heard, Heard::All) {
             break;
         }
-        for (origin, _) in round.values().slots.iter().flatten() {
+        for origin in round.senders() {
             has_sent.get_mut(origin.index()).into_iter().for_each(|is| *is = true);
         }
         heard = Heard::of(settings, |origin| has_sent.get(origin.index()) == Some(&true));
@@ -179,71 +179,7 @@ fn heard(manifest: &Manifest, settings: &HeightSettings, window: &[&RoundRecords
     heard
 }
 
-/// How long the update of a round is.
-fn outer_step(rules: &Rules, round: u64, records: &Records<'_>, within: usize) -> OuterStep {
-    let (manifest, settings) = (&rules.manifest, records.settings);
-    let step = settings.learning_rate_in(round);
-    if manifest.is_black_box() {
-        // A search has a rate of its own.
-        return OuterStep::Unit(if manifest.has_adaptive_probes() { 1.0 } else { step });
-    }
-    if !manifest.has_local_steps() {
-        return OuterStep::Length(step);
-    }
-    let path = step * f64::from(settings.subspace().pace.usual);
-    if manifest.ruleset().subspace.bounded_records {
-        return OuterStep::Path(path);
-    }
-    let bytes = records.parts(within).flat_map(|(_, part)| part);
-    OuterStep::Path(path / released::subspace::filled_part(manifest, settings, bytes))
-}
-
-/// The decoded records of a round, with all assignments scaled down to the usual size. A path with fewer steps than usual counts
-/// only as far as it led. Drawn out to the usual length, it would overshoot wherever the loss is curved.
-fn clipped_updates(
-    rules: &Rules,
-    records: &Records<'_>,
-    within: usize,
-    mut assignments: MemberUpdates,
-) -> MemberUpdates {
-    let pace = &records.settings.subspace().pace;
-    if rules.manifest.is_black_box() {
-        // The usual member may well have only draws, and the others' values must not shrink to these.
-        assignments.clip_to_honest(rules.manifest.faulty_of(records.settings.active.len()));
-    } else if !rules.manifest.subspace.overrides.is_unclipped {
-        assignments.clip_to_median();
-    }
-    if rules.manifest.has_local_steps() {
-        let probe_weight = if rules.manifest.ruleset().subspace.bounded_records {
-            probe_weight(rules, records, within)
-        } else {
-            1.0
-        };
-        assignments.scale(|origin| match records.gradient(origin) {
-            Some(Gradient::Backprop) => {
-                f64::from(pace.steps(origin.index())) / f64::from(pace.usual)
-            }
-            _ => probe_weight,
-        });
-    }
-    assignments
-}
-
-/// How many local steps all probes of a round may stand for, if they filled all slots.
-const PROBED_STEPS: f64 = 0.25;
-
-/// The part of the usual path that a probe stands for: at least one step. Along few of many directions the loss is hardly
-/// curved, so there it stands for the whole path. With a small model, probes fill many slots, and that would diverge.
-fn probe_weight(rules: &Rules, records: &Records<'_>, within: usize) -> f64 {
-    let is_probing = |origin| records.gradient(origin) == Some(Gradient::Probe);
-    let probes = records.parts(within).filter(|(origin, _)| is_probing(*origin));
-    let probed: usize = probes.map(|(_, part)| part.len()).sum();
-    let steps =
-        PROBED_STEPS * f64::from(rules.manifest.subspace.slots_per_round) / probed.max(1) as f64;
-    (steps.max(1.0) / f64::from(records.settings.subspace().pace.usual)).min(1.0)
-}
-
-impl SubspaceTraining {
+impl ProjectedTraining {
     /// The records of a round's height, and the round's place in it.
     pub(super) fn records_of<'a>(
         &'a self,
@@ -285,10 +221,12 @@ impl SubspaceTraining {
         let waiting = self.rounds.dirty.split_off(&end);
         for round in std::mem::replace(&mut self.rounds.dirty, waiting) {
             if reach > 1 {
-                let Some(values) = self.values_of(run, deciding, round, |_| true) else { continue };
+                let Some(values) = self.values_of(run, deciding, round) else { continue };
                 self.rounds.values.insert(round, values);
             }
-            affected.extend(round..(round + reach).min(end));
+            // With SPSA, later rounds keep their tentative weights until their height is decided.
+            let changed = if rules.manifest.spsa.is_some() { 1 } else { reach };
+            affected.extend(round..(round + changed).min(end));
         }
         for &round in &affected {
             let Some(update) = self.update(run, deciding, round) else { continue };
@@ -345,7 +283,9 @@ impl SubspaceTraining {
         let settings = deciding.settings(run.rules.height_of(round))?;
         let (records, within) = self.records_of(run, deciding, round)?;
         let outer_step = outer_step(&run.rules, round, &records, within);
-        if manifest.subspace.selection == Rule::Mean && manifest.subspace.overrides.rule.is_none() {
+        let is_mean =
+            manifest.subspace.selection == Rule::Mean && manifest.subspace.overrides.rule.is_none();
+        if is_mean && manifest.spsa.is_none() {
             let slot_order = Arc::clone(self.rounds.slot_order(run, round, settings));
             let (records, within) = self.records_of(run, deciding, round)?;
             let assignments =
@@ -363,7 +303,7 @@ impl SubspaceTraining {
                 }
             }
         } else {
-            alone = self.values_of(run, deciding, round, |_| true)?;
+            alone = self.values_of(run, deciding, round)?;
             window.push(&alone);
         }
         let mut excluded = weightless(deciding.state(), settings);
@@ -393,29 +333,24 @@ impl SubspaceTraining {
             choice.trust.clear();
         }
         let has_weight = |origin: Origin| choice.weights[origin.index()] > 0.0;
-        let mut senders = values.values().slots.iter().flatten().map(|(origin, _)| *origin);
-        if manifest.ruleset().subspace.bounded_records && !senders.all(has_weight) {
+        if manifest.spsa.is_some() {
+            let values = self.probed_values(run, deciding, round, has_weight)?;
+            return Some(values.update(manifest, choice, faulty, settings.learning_rate_in(round)));
+        }
+        if manifest.ruleset().subspace.bounded_records && !values.senders().all(has_weight) {
             // Members without weight must not even shift the usual size of the assignments.
-            let values = self.values_of(run, deciding, round, has_weight)?;
+            let values = self.values_by_slot(run, deciding, round, has_weight)?;
             return Some(round_update(manifest, outer_step, &values, choice, faulty));
         }
         Some(round_update(manifest, outer_step, values, choice, faulty))
     }
 
-    /// The decoded and scaled records of a round, by slot. Only those of members that `counts` accepts take part.
-    fn values_of(
-        &mut self,
-        run: &Run,
-        deciding: &Deciding,
-        round: u64,
-        counts: impl Fn(Origin) -> bool,
-    ) -> Option<RoundRecords> {
-        let settings = deciding.settings(run.rules.height_of(round))?;
-        let slot_order = Arc::clone(self.rounds.slot_order(run, round, settings));
-        let (records, within) = self.records_of(run, deciding, round)?;
-        let mut assignments = records.assignments(within);
-        assignments.retain(counts);
-        Some(clipped_updates(&run.rules, &records, within, assignments).by_slot(&slot_order).into())
+    /// What the aggregation rule sees of a round.
+    fn values_of(&mut self, run: &Run, deciding: &Deciding, round: u64) -> Option<RoundRecords> {
+        match run.rules.manifest.spsa {
+            Some(_) => Some(self.probed_values(run, deciding, round, |_| true)?.sums()),
+            None => self.values_by_slot(run, deciding, round, |_| true),
+        }
     }
 
     /// What the rounds of a height add to the model.
@@ -495,7 +430,7 @@ impl SubspaceTraining {
         self.rounds.rollbacks = deciding.state().rollbacks();
         for round in rules.first_round(base.saturating_sub(rules.looked_back()))..self.rounds.closed
         {
-            if let Some(values) = self.values_of(run, deciding, round, |_| true) {
+            if let Some(values) = self.values_of(run, deciding, round) {
                 self.rounds.values.insert(round, values);
             }
         }

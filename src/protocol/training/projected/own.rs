@@ -1,6 +1,6 @@
 //! This node's own records, from the first measurement to the signature.
 
-use super::SubspaceTraining;
+use super::ProjectedTraining;
 use super::audits::AuditPlan;
 use super::records::OwnRecords;
 use super::verdicts::AUDIT_LAG;
@@ -10,9 +10,10 @@ use crate::base::keys::Signature;
 use crate::base::time::Time;
 use crate::consensus::ledger::Segment;
 use crate::protocol::deciding::Deciding;
+use crate::protocol::method::Context;
 use crate::protocol::run::Run;
 use crate::run::stopping;
-use crate::subspace::lb8;
+use crate::spsa::lb8;
 use crate::subspace::projected_gradient::Gradient;
 
 /// This node's part in a height.
@@ -60,7 +61,7 @@ pub(super) struct Survey {
     pub(super) elapsed_s: Option<f64>,
 }
 
-impl SubspaceTraining {
+impl ProjectedTraining {
     /// Whether this node may add no more records to a height.
     pub(super) fn is_frozen(&self, deciding: &Deciding, height: u64) -> bool {
         deciding.is_complete(height) || self.is_lost(height)
@@ -80,8 +81,7 @@ impl SubspaceTraining {
     /// has left their round or has nothing to measure.
     pub(super) fn sign_own(
         &mut self,
-        run: &Run,
-        deciding: &Deciding,
+        node @ Context { run, deciding, .. }: Context<'_>,
         height: u64,
         all: bool,
     ) -> Option<(Origin, Segment)> {
@@ -95,7 +95,7 @@ impl SubspaceTraining {
             return None;
         }
         if closed {
-            self.append_report(run, deciding, height);
+            self.append_report(node, height);
         }
         let is_idle = self.worker.task.is_none();
         let own = &mut self.own.entry(height).or_default().records;
@@ -120,7 +120,11 @@ impl SubspaceTraining {
     }
 
     /// Appends the report to this node's records of a height that it has left.
-    fn append_report(&mut self, run: &Run, deciding: &Deciding, height: u64) {
+    fn append_report(
+        &mut self,
+        Context { run, deciding, neighbors, .. }: Context<'_>,
+        height: u64,
+    ) {
         let rounds = run.rules.manifest.rounds_per_height as usize;
         let audited = height.checked_sub(AUDIT_LAG);
         let digest = audited.and_then(|height| deciding.certified_digest(height));
@@ -134,7 +138,12 @@ impl SubspaceTraining {
         let is_final = records.closed || records.counts.len() > rounds;
         let pace = Some(times).filter(|_| has_pace && !records.bytes.is_empty());
         let has_loss = run.rules.manifest.has_loss_reports();
-        let has_news = (has_loss && !records.bytes.is_empty())
+        let spsa = self
+            .worker
+            .prober
+            .as_ref()
+            .zip(deciding.settings(height).and_then(|settings| settings.subspace().spsa));
+        let has_news = ((has_loss || spsa.is_some()) && !records.bytes.is_empty())
             || audits.is_some()
             || own.survey.outer_step.is_some()
             || pace.is_some();
@@ -149,6 +158,9 @@ impl SubspaceTraining {
         let mut report = vec![own.survey.outer_step.unwrap_or(lb8::ABSTAIN)];
         if has_pace {
             report.extend(pace.unwrap_or_default());
+        }
+        if let Some((prober, plan)) = spsa {
+            report.extend(prober.proposal(plan, neighbors.link_times()));
         }
         if has_loss {
             let (loss, elapsed_s) = (own.survey.loss.unwrap_or(f32::NAN), self.stopwatch.elapsed_s);

@@ -6,7 +6,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use super::SubspaceTraining;
+use super::ProjectedTraining;
 use crate::base::id::{Origin, Round, Slot};
 use crate::model::params::{COEFFICIENT_LOG2, doubles};
 use crate::protocol::agreed::HeightSettings;
@@ -60,7 +60,7 @@ impl Searches {
     }
 }
 
-impl SubspaceTraining {
+impl ProjectedTraining {
     /// Where a member's pairs of a round are, if it has closed `closed` rounds. `None` unless probes adapt and that search is known.
     pub(super) fn probes(
         &mut self,

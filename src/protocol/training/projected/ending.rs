@@ -1,6 +1,6 @@
 //! This node's part in an early end ([`crate::run::stopping`]): the validation loss and the time that it reports.
 
-use super::SubspaceTraining;
+use super::ProjectedTraining;
 use super::worker::Job;
 use crate::base::id::Round;
 use crate::base::time::Time;
@@ -18,7 +18,7 @@ pub(super) struct Stopwatch {
     read_at: Option<Time>,
 }
 
-impl SubspaceTraining {
+impl ProjectedTraining {
     /// Counts the time since the last call, unless this node could only wait for a neighbor meanwhile.
     pub(super) fn keep_time(
         &mut self,

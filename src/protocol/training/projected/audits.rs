@@ -1,22 +1,25 @@
 //! Audits: repeats assignments of other members ([`crate::subspace::audit`]).
 //!
 //! A member's own audits are in the *report* that follows its records of a height. The report begins with one byte on
-//! the learning rate ([`crate::subspace::learning_rate`]), and with local steps two bytes on the pace ([`crate::subspace::pace`]). A run that can end
+//! the learning rate ([`crate::subspace::learning_rate`]), and with local steps two bytes on the pace ([`crate::subspace::pace`]).
+//! SPSA has three on the [size of rounds](crate::spsa::size) instead. A run that can end
 //! early has eight bytes on that ([`crate::run::stopping`]). Then come the seed of the audits and the bytes that they found.
 
-use super::SubspaceTraining;
+use super::ProjectedTraining;
 use super::records::Records;
+use super::spsa;
+use super::subspace::path_of;
 use super::verdicts::AUDIT_LAG;
 use super::verdicts::repeated;
-use super::worker::{byte_of, path_of};
+use super::worker::byte_of;
 use crate::base::digest::ProposalDigest;
 use crate::base::id::{Height, Round};
 use crate::base::keys::Signature;
 use crate::protocol::deciding::Deciding;
 use crate::protocol::run::Run;
+use crate::spsa::lb8;
 use crate::subspace::audit::{self, Auditor, Target};
 use crate::subspace::job::{Assignment, Trail};
-use crate::subspace::lb8;
 
 /// The model of a round cannot be made any more.
 #[derive(Debug)]
@@ -68,7 +71,7 @@ impl AuditPlan {
     }
 }
 
-impl SubspaceTraining {
+impl ProjectedTraining {
     /// The next audit to be made in `height`, unless it is too early for it. Audits are spread over the height. If
     /// `idle` is set, there is nothing else to measure, and no audit is too early.
     pub(super) fn next_audit(
@@ -130,8 +133,11 @@ impl SubspaceTraining {
             let positions = &positions[..positions.len().min(repeated(gradient))];
             let audited = records.select(origin, within, positions)?;
             let rows = records.ledger.segment(origin)?.tag.into();
-            let assignment: Vec<_> =
-                self.rounds.slot_order(run, round, settings).assignment(origin).collect();
+            let plan = settings.subspace().spsa;
+            let assignment: Vec<_> = match plan {
+                Some(plan) => spsa::deal(run, settings, plan, round).assignment(origin).collect(),
+                None => self.rounds.slot_order(run, round, settings).assignment(origin).collect(),
+            };
             let slots = positions.iter().map(|&position| assignment.get(position).copied());
             let slots = slots.collect::<Option<Vec<_>>>()?.into();
             let owner = *deciding.state().roster().id(origin)?;
@@ -149,6 +155,7 @@ impl SubspaceTraining {
                 gradient,
                 path,
                 probes: None,
+                spsa_rows: plan.map(|plan| plan.rows),
             };
             // The member had closed all earlier rounds, or all but the last one. Nobody knows which, so both models are
             // tried.

@@ -6,10 +6,11 @@ use crate::protocol::agreed::HeightSettings;
 use crate::protocol::deciding::Deciding;
 use crate::protocol::rules::Rules;
 use crate::protocol::run_state::RunState;
+use crate::spsa::lb8;
 use crate::subspace::audit::{self, Auditor, Target};
+use crate::subspace::pace;
 use crate::subspace::projected_gradient::Gradient;
 use crate::subspace::round::MemberUpdates;
-use crate::subspace::{lb8, pace};
 
 /// The records that a node holds of a height, with what says which of them count.
 #[derive(Clone, Copy)]
@@ -106,6 +107,14 @@ impl<'a> Records<'a> {
         counted.map(move |origin| (origin, self.part(within, origin)))
     }
 
+    /// The bytes of a round by member, if it has any. A suspected member has no weight, and other members are not
+    /// compared with it.
+    pub(super) fn unsuspected(self, within: usize) -> impl Iterator<Item = (Origin, &'a [u8])> {
+        self.parts(within).filter(move |(origin, part)| {
+            !part.is_empty() && !self.settings.subspace().is_suspected(*origin)
+        })
+    }
+
     /// What follows the records of each member that has sent something, is neither excluded nor suspected, and is accepted by
     /// `counts`. It may be empty.
     pub(super) fn reports(self, counts: impl Fn(Origin) -> bool) -> impl Iterator<Item = &'a [u8]> {
@@ -127,15 +136,11 @@ impl<'a> Records<'a> {
         let exponent = self.settings.subspace().exponent;
         let decoded: Vec<Option<f64>> =
             (0..=u8::MAX).map(|byte| lb8::decode(byte, exponent).map(f64::from)).collect();
-        // A suspected member has no weight, and other members are not compared with it.
-        let counted = self.parts(within).filter(|(origin, part)| {
-            !part.is_empty() && !self.settings.subspace().is_suspected(*origin)
-        });
         let mut assignments = MemberUpdates::with_capacity(
             self.settings.active.len(),
             self.settings.subspace().assignment_len,
         );
-        for (origin, part) in counted {
+        for (origin, part) in self.unsuspected(within) {
             let values = part.iter().map(|&byte| decoded[usize::from(byte)]);
             if self.has_twin(within, origin) {
                 assignments
@@ -187,7 +192,15 @@ impl<'a> Records<'a> {
             _ => &[],
         };
         let (height, roster_len) = (Height(settings.height), settings.roster_len);
-        audit::targets(&rules.manifest, &rules.genesis_id, height, auditor, roster_len, counts)
+        let mut targets =
+            audit::targets(&rules.manifest, &rules.genesis_id, height, auditor, roster_len, counts);
+        if let Some(plan) = settings.subspace().spsa {
+            // A liar must not divert its audits to further bytes, which do not count.
+            for position in targets.iter_mut().flat_map(|target| &mut target.positions) {
+                *position %= plan.table.probes();
+            }
+        }
+        targets
     }
 }
 

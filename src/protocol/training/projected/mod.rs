@@ -1,4 +1,7 @@
-//! The subspace method as a client of consensus: what this node measures, and what closed rounds add to the model.
+//! SPSA and the subspace method as clients of consensus. Their records are projected gradients.
+//!
+//! `spsa` and `subspace` have what differs between them: a node's next piece of work, and how records
+//! become an update. They share the rest.
 //!
 //! `worker` chooses the next assignment, and `own` signs its records. `closing` says when a round ends, and `rounds` turns its
 //! records into coefficients. `completing` says when this node is done with a height. `audits` repeats the assignments of others.
@@ -17,12 +20,13 @@ mod records;
 mod references;
 mod rounds;
 mod searching;
+mod spsa;
+mod subspace;
 mod verdicts;
 mod worker;
 
 use std::collections::BTreeMap;
 
-use crate::base::clock::PoissonClock;
 use crate::base::id::{Height, NodeId, Origin, Round};
 use crate::base::time::Time;
 use crate::consensus::ledger::Segment;
@@ -32,7 +36,7 @@ use crate::protocol::deciding::Deciding;
 use crate::protocol::method::{Activity, Context, Method, Notice, View, Weights};
 use crate::protocol::run::Run;
 use crate::protocol::{Event, Input, Output, Stats, Tempo};
-pub(super) use agreed::SubspaceRules;
+pub(super) use agreed::ProjectedRules;
 use closing::Closing;
 use ending::Stopwatch;
 use own::OwnHeight;
@@ -41,7 +45,7 @@ use rounds::Rounds;
 use worker::Worker;
 
 /// This node's work, and the rounds in which it takes part.
-pub(super) struct SubspaceTraining {
+pub(super) struct ProjectedTraining {
     rounds: Rounds,
     closing: Closing,
     worker: Worker,
@@ -55,12 +59,12 @@ pub(super) struct SubspaceTraining {
     stats: Stats,
 }
 
-impl SubspaceTraining {
-    pub(in crate::protocol) fn new(run: &Run) -> SubspaceTraining {
-        SubspaceTraining {
+impl ProjectedTraining {
+    pub(in crate::protocol) fn new(run: &Run) -> ProjectedTraining {
+        ProjectedTraining {
             rounds: Rounds::new(&run.rules.manifest),
             closing: Closing::default(),
-            worker: Worker::new(PoissonClock::new(&run.config.clock_seed, 0)),
+            worker: Worker::new(run),
             stopwatch: Stopwatch::default(),
             own: BTreeMap::new(),
             convicted: BTreeMap::new(),
@@ -144,7 +148,7 @@ impl SubspaceTraining {
     }
 }
 
-impl Method for SubspaceTraining {
+impl Method for ProjectedTraining {
     fn handle(
         &mut self,
         node: Context<'_>,
@@ -206,7 +210,7 @@ impl Method for SubspaceTraining {
     }
 
     fn sign(&mut self, node: Context<'_>, height: u64, all: bool) -> Option<(Origin, Segment)> {
-        self.sign_own(node.run, node.deciding, height, all)
+        self.sign_own(node, height, all)
     }
 
     fn is_complete(&mut self, node: Context<'_>, height: u64, now: Time) -> bool {

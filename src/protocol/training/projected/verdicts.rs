@@ -11,10 +11,10 @@ use crate::protocol::run_state::RunState;
 use crate::run::guard::Rollback;
 use crate::run::manifest::Manifest;
 use crate::run::ruleset::SubspaceRuleset;
+use crate::spsa::lb8;
 use crate::subspace::audit::{
     self, AuditScores, Auditor, PROBED, REPEATED, SEED_LEN, Sample, Score, Target, WINDOW,
 };
-use crate::subspace::lb8;
 use crate::subspace::outcome::SubspaceOutcome;
 use crate::subspace::projected_gradient::Gradient;
 

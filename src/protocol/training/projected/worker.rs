@@ -1,32 +1,26 @@
 //! Measuring: which assignment comes next, and what becomes of its projected gradients.
 //!
-//! In each round, a node measures slots of its assignment in order. With a backward pass, it fills the whole assignment from one
-//! minibatch, or from a path of local steps. With probes, it fills the first [`PROBES`](crate::run::manifest::PROBES) slots, [`PIECE`] at a time,
-//! and then goes to the newest round. While others take local steps, it fills more. A node may run `S` rounds ahead of
-//! those it has closed.
+//! In each round, a node measures the slots of its assignment in order, and then goes to the newest round. It may
+//! run `S` rounds ahead of those it has closed. Between two pieces of that work, it makes its audits and its report.
 
-use super::SubspaceTraining;
 use super::agreed::{lengths_after, with_update};
 use super::freshness::Wait;
+use super::{ProjectedTraining, subspace};
 use crate::base::clock::PoissonClock;
-use crate::base::id::{Origin, Round};
+use crate::base::id::Round;
 use crate::base::time::Time;
 use crate::learner::Change;
 use crate::protocol::agreed::HeightSettings;
 use crate::protocol::deciding::Deciding;
 use crate::protocol::run::Run;
-use crate::protocol::{Event, GradientClock, Output};
-use crate::subspace::job::{Assignment, LocalPath, PageChange};
+use crate::protocol::{Event, Output};
+use crate::spsa::lb8;
+use crate::spsa::worker::Prober;
+use crate::subspace::job::{Assignment, PageChange};
 use crate::subspace::learning_rate::{self, Distance, Path};
 use crate::subspace::outer_momentum::CARRIED;
 use crate::subspace::projected_gradient::Gradient;
-use crate::subspace::{black_box, lb8, pace};
-
-/// Number of slots that a probing node measures at one state. One loss at the state itself serves them all.
-const PIECE: usize = 8;
-
-/// The part of a round in which members take local steps. The rest is for exchanges.
-const STEPPING: f64 = 0.75;
+use crate::subspace::{black_box, pace};
 
 /// A piece of work that was asked for.
 #[derive(Clone, Debug, PartialEq)]
@@ -54,6 +48,8 @@ pub(super) struct Worker {
     /// The round in which this node has ended its path, and when.
     ended: Option<(u64, Time)>,
     clock: PoissonClock,
+    /// With SPSA, this replaces the clock and the times above.
+    pub(super) prober: Option<Prober>,
     /// When the gradient clock fires next.
     pub(super) due: Option<Time>,
     /// Its last wait for the others' records.
@@ -65,7 +61,10 @@ pub(super) struct Worker {
 }
 
 impl Worker {
-    pub(super) fn new(clock: PoissonClock) -> Worker {
+    pub(super) fn new(run: &Run) -> Worker {
+        let clock = |stream| PoissonClock::new(&run.config.clock_seed, stream);
+        // The clocks of the edges have the streams from 0 on.
+        let prober = |settings| Prober::new(settings, run.config.clock, clock(u64::MAX));
         Worker {
             round: 0,
             position: 0,
@@ -76,7 +75,8 @@ impl Worker {
             step_s: None,
             exchange_s: None,
             ended: None,
-            clock,
+            clock: clock(0),
+            prober: run.rules.manifest.spsa.map(prober),
             due: None,
             wait: None,
             is_on: true,
@@ -108,32 +108,16 @@ impl Worker {
         let manifest = &run.rules.manifest;
         let probes = self.is_on && !run.follows && run.config.gradient == Gradient::Probe;
         let asks = manifest.ruleset().subspace.awaited_probes && manifest.subspace.staleness > 1;
-        probes && asks && self.round == round && made < usual_probes(run, settings)
+        let usual = match settings.subspace().spsa {
+            Some(plan) => plan.table.probes(),
+            None => subspace::usual_probes(run, settings),
+        };
+        probes && asks && self.round == round && made < usual
     }
 
     /// Goes to the beginning of a round.
     pub(super) fn enter(&mut self, round: u64) {
         (self.round, self.position) = (round, 0);
-    }
-}
-
-/// Number of slots that a probing node fills in a round, unless it would wait for others' local steps.
-fn usual_probes(run: &Run, settings: &HeightSettings) -> usize {
-    settings.subspace().assignment_len.min(probes(run))
-}
-
-/// That number, if the assignment is long enough. A black box's pairs keep all workers busy.
-fn probes(run: &Run) -> usize {
-    let manifest = &run.rules.manifest;
-    let at_once = if manifest.is_black_box() { run.config.workers.div_ceil(2) } else { 1 };
-    manifest.probes().next_multiple_of(at_once.max(1))
-}
-
-/// Number of slots that a probing node measures at one state. Each worker of a black box gets two calls.
-fn piece(run: &Run) -> usize {
-    match run.rules.manifest.is_black_box() {
-        true => run.config.workers.max(1).next_multiple_of(2),
-        false => PIECE * run.rules.manifest.probe_factor(),
     }
 }
 
@@ -143,37 +127,12 @@ pub(super) fn byte_of(run: &Run, grad: f64, exponent: i32) -> u8 {
     encode(grad, exponent)
 }
 
-/// How often the gradient clock fires per second, after a task that took this time. `None` if the next task begins at once.
-fn clock_rate(clock: GradientClock, task_s: f64) -> Option<f64> {
-    match clock {
-        GradientClock::Auto => None,
-        GradientClock::PerSecond(rate) => Some(rate),
-        GradientClock::Share(share) if share >= 1.0 => None,
-        GradientClock::Share(share) => Some(share / ((1.0 - share) * task_s.max(1e-6))),
-    }
-}
-
 /// Moves a mean towards a new value. It follows within a few rounds.
 fn follow(mean: &mut Option<f64>, value: f64) {
     *mean = Some(mean.map_or(value, |mean| mean + (value - mean) / 4.0));
 }
 
-/// The local steps of a member in a round, if it takes any.
-pub(super) fn path_of(
-    run: &Run,
-    round: u64,
-    origin: Origin,
-    settings: &HeightSettings,
-    gradient: Gradient,
-) -> Option<LocalPath> {
-    let manifest = &run.rules.manifest;
-    let steps = settings.subspace().pace.steps(origin.index());
-    let rate = settings.learning_rate_in(round);
-    let takes = manifest.has_local_steps() && gradient == Gradient::Backprop;
-    takes.then_some(LocalPath { steps, rate })
-}
-
-impl SubspaceTraining {
+impl ProjectedTraining {
     /// Asks for the next piece of work, if none is under way. Gradients wait for the gradient clock, and reports do not.
     /// Returns whether the node has abstained instead.
     pub(super) fn work(
@@ -302,15 +261,9 @@ impl SubspaceTraining {
             if waits {
                 return Err(Some(format!("round {} lacks records of others", self.rounds.closed)));
             }
-            let most = match gradient {
-                Gradient::Backprop => settings.subspace().assignment_len,
-                Gradient::Probe if self.others_take_steps(run, now) => {
-                    settings.subspace().assignment_len
-                }
-                Gradient::Probe if settings.has_twin(self.worker.round, origin) => {
-                    usual_probes(run, settings).max(2)
-                }
-                Gradient::Probe => usual_probes(run, settings),
+            let most = match settings.subspace().spsa {
+                Some(plan) => plan.table.probes(),
+                None => self.slots_to_fill(run, settings, origin, now),
             };
             // A closed round has changed the model. Auditors could not repeat what was measured after that.
             if self.worker.position >= most || self.worker.round < self.rounds.closed {
@@ -321,41 +274,12 @@ impl SubspaceTraining {
             if may_wait && self.awaits_last_round(run, deciding, round_trip_s(), now) {
                 return Err(None);
             }
-            let piece = match gradient {
-                Gradient::Backprop => most,
-                Gradient::Probe => piece(run).min(most - self.worker.position),
+            let assignment = match settings.subspace().spsa {
+                Some(plan) => self.next_probes(run, settings, plan, origin, now).ok_or(None)?,
+                None => self.next_slots(run, deciding, settings, origin, most, out),
             };
-            let (round, from) = (self.worker.round, self.worker.position);
-            let path = path_of(run, round, origin, settings, gradient);
-            let slot_order = self.rounds.slot_order(run, round, settings);
-            let slots = slot_order.assignment(origin).skip(from).take(piece).collect();
-            self.worker.position += piece;
-            if self.rounds.searches.is_some() {
-                // Narrow probes must be where the auditors will look for them, so late records count at once.
-                self.settle(run, deciding, out);
-            }
-            let probes =
-                self.probes((run, deciding), settings, (round, origin), self.rounds.closed);
-            let (round, owner) = (Round(round), run.me);
-            return Ok(Job::Measure(Assignment {
-                round,
-                slots,
-                owner,
-                rows: gradient,
-                gradient,
-                path,
-                probes,
-            }));
+            return Ok(Job::Measure(assignment));
         }
-    }
-
-    /// Whether the usual member still takes local steps in the oldest open round. Meanwhile, a probing node fills more
-    /// slots.
-    fn others_take_steps(&self, run: &Run, now: Time) -> bool {
-        let passed = now.since(self.closing.since).as_secs_f64();
-        run.rules.manifest.has_local_steps()
-            && self.worker.round == self.rounds.closed
-            && self.closing.pace_s.is_some_and(|pace_s| passed < STEPPING * pace_s)
     }
 
     /// Whether the distance that sets the learning rate is still to be measured in a height. Then it counts as measured.
@@ -376,11 +300,17 @@ impl SubspaceTraining {
 
     /// Ends the piece of work under way. The clock says when the next one may begin.
     fn task_done(&mut self, run: &Run, now: Time) {
-        self.worker.task = None;
+        let task = self.worker.task.take();
+        if let Some(prober) = &mut self.worker.prober {
+            if let Some(Job::Measure(Assignment { slots, spsa_rows: Some(rows), .. })) = task {
+                prober.note_piece(slots.len(), rows, now.since(self.worker.since));
+            }
+            return;
+        }
         let took = now.since(self.worker.since).as_secs_f64();
         self.worker.task_s =
             Some(self.worker.task_s.map_or(took, |mean| mean + (took - mean) / 16.0));
-        if let Some(rate) = clock_rate(run.config.clock, took) {
+        if let Some(rate) = run.config.clock.rate(took) {
             self.worker.due = Some(now + self.worker.clock.wait(rate));
         }
     }
@@ -507,18 +437,20 @@ impl SubspaceTraining {
 
     /// Seconds that this node needs for its part of a round.
     pub(super) fn own_round_s(&self, run: &Run) -> Option<f64> {
-        let pieces = match run.config.gradient {
-            Gradient::Backprop => 1,
-            Gradient::Probe => probes(run).div_ceil(piece(run)),
-        };
-        self.worker.task_s.map(|task_s| task_s * pieces as f64)
+        match &self.worker.prober {
+            Some(prober) => prober.record_s(),
+            None => Some(self.worker.task_s? * subspace::pieces(run) as f64),
+        }
     }
 
     /// Seconds that a probing node waits for its gradient clock within a round, on average.
-    pub(super) fn between_pieces_s(&self, run: &Run) -> f64 {
-        let task_s = self.worker.task_s.filter(|_| run.config.gradient == Gradient::Probe);
-        let rate = task_s.and_then(|task_s| clock_rate(run.config.clock, task_s));
-        rate.map_or(0.0, |rate| (probes(run).div_ceil(piece(run)) - 1) as f64 / rate)
+    pub(super) fn clock_wait_s(&self, run: &Run) -> f64 {
+        let (work_s, waits) = match &self.worker.prober {
+            Some(prober) => (prober.record_s(), 1),
+            None => (self.worker.task_s, subspace::pieces(run) - 1),
+        };
+        let rate = work_s.and_then(|work_s| run.config.clock.rate(work_s));
+        rate.map_or(0.0, |rate| waits as f64 / rate)
     }
 
     /// Whether this node is measuring something for a height before round `end`: records, or a part of its report.

@@ -1,9 +1,10 @@
-//! The subspace method's rules: the settings of a height, and what its records mean for later ones.
+//! The rules of SPSA and the subspace method: the settings of a height, and what its records mean for later ones.
 
 use std::sync::Arc;
 
 use super::records::{Records, weightless};
 use super::references::{self, Heard};
+use super::spsa;
 use super::verdicts::{self, Audited};
 use crate::aggregation::Reputation;
 use crate::base::id::{Height, Origin};
@@ -18,14 +19,15 @@ use crate::run::credit::Credit;
 use crate::run::guard;
 use crate::run::manifest::Manifest;
 use crate::run::stopping::{Report, Stopping};
+use crate::spsa::lb8;
+use crate::spsa::size::{RoundPlan, RoundSize};
+use crate::spsa::update::RoundUpdate;
 use crate::subspace::audit::{self, Sample, Watch};
 use crate::subspace::black_box::Search;
-use crate::subspace::lb8;
 use crate::subspace::learning_rate::{self, Lengths};
 use crate::subspace::outcome::{SubspaceOutcome, SubspaceSettings};
 use crate::subspace::outer_momentum::MOMENTUM_ROUNDS;
 use crate::subspace::pace::{self, Pace};
-use crate::subspace::round::RoundUpdate;
 
 /// Minimum length of an assignment in runs with local steps. Rounds are long, so these bytes cost nothing, and the sizes of short
 /// assignments could not be compared.
@@ -44,8 +46,11 @@ const SEARCH_OCTAVES: i32 = 8;
 
 const _: () = assert!(audit::WINDOW <= REMEMBERED_MIN, "verdicts follow from remembered audits");
 
-/// Number of bytes in a member's report before its [`Report`]: on the learning rate, and with local steps on the pace.
+/// Number of bytes in a member's report before its [`Report`]: on the learning rate, and on the size of rounds.
 fn before_loss(manifest: &Manifest) -> usize {
+    if manifest.spsa.is_some() {
+        return 1 + RoundSize::LEN;
+    }
     if manifest.has_local_steps() { 1 + pace::REPORT_LEN } else { 1 }
 }
 
@@ -55,9 +60,9 @@ pub(super) fn before_audits(manifest: &Manifest) -> usize {
 }
 
 #[derive(Debug)]
-pub(in crate::protocol) struct SubspaceRules;
+pub(in crate::protocol) struct ProjectedRules;
 
-impl MethodRules for SubspaceRules {
+impl MethodRules for ProjectedRules {
     fn shape(&self, manifest: &Manifest) -> Shape {
         let own = &manifest.subspace;
         let (window, rounds) = (u64::from(own.window), u64::from(manifest.rounds_per_height));
@@ -66,13 +71,18 @@ impl MethodRules for SubspaceRules {
             true => (window + MOMENTUM_ROUNDS + 1).div_ceil(rounds) + 2,
             false => window.div_ceil(rounds).max(2),
         };
+        let mut round_bytes = u64::from(own.slots_per_round) * u64::from(own.redundancy);
+        if let Some(spsa) = manifest.spsa.filter(|spsa| spsa.fixed) {
+            round_bytes =
+                round_bytes.max(u64::from(spsa.probes) * manifest.founders.count() as u64);
+        }
         Shape {
             limits: SegmentLimits {
                 rounds: rounds as usize,
                 bytes_per_round: own.slots_per_round as usize,
                 report: before_audits(manifest) + audit::len_max(manifest),
             },
-            height_bytes: u64::from(own.slots_per_round) * rounds * u64::from(own.redundancy),
+            height_bytes: rounds * round_bytes,
             looked_back: by_updates + manifest.revocable(),
             abstention: Some(lb8::ABSTAIN),
             has_blobs: false,
@@ -125,13 +135,19 @@ impl MethodRules for SubspaceRules {
             let pairs = black_box.counted_pairs(quotas, manifest.faulty_of(active.len()));
             assignment_len = assignment_len.min(pairs);
         }
+        let spsa = RoundPlan::new(manifest, active.len(), before.and_then(|own| own.size_next));
+        let mut first_quota = manifest.probes();
+        if let Some(plan) = spsa {
+            assignment_len = plan.table.probes();
+            first_quota = assignment_len;
+        }
         let mut quotas = vec![0; state.roster().len_at(Height(height))];
         for origin in active {
             // A round does not wait for a member that has not worked yet.
             let known = before.filter(|outcome| outcome.quotas.iter().any(|quota| *quota > 0));
             let known =
                 known.map(|outcome| outcome.quotas.get(origin.index()).copied().unwrap_or(0));
-            let most = assignment_len.min(known.map_or(manifest.probes(), |quota| quota as usize));
+            let most = assignment_len.min(known.map_or(first_quota, |quota| quota as usize));
             quotas[origin.index()] = most as u32;
         }
         let stopping = common.and_then(|outcome| outcome.stopping);
@@ -143,6 +159,7 @@ impl MethodRules for SubspaceRules {
             assignment_len,
             duty,
             suspected,
+            spsa,
             twins: match before {
                 Some(before) => before.search.as_deref().map(Search::twins),
                 None => Search::first(manifest).as_ref().map(Search::twins),
@@ -178,22 +195,18 @@ pub(super) fn conclude(
     let (manifest, state, settings) = (&rules.manifest, records.state, records.settings);
     let SubspaceSettings { exponent, ref pace, .. } = *settings.subspace();
     let mut counts: Vec<Vec<u32>> = vec![Vec::new(); settings.roster_len];
-    let (mut magnitudes, mut pairs) = (Vec::new(), 0);
+    let mut pairs = 0;
     let heard = Heard::of(settings, |origin| records.has_sent(origin));
     let has_weight =
         |origin: Origin| heard.includes(origin) && has_weight(manifest, records, updates, origin);
     for within in 0..rules.manifest.rounds_per_height as usize {
-        let mut assignments = records.assignments(within);
-        assignments.retain(has_weight);
-        let is_draw = |value: &f64| manifest.is_black_box() && *value == 0.0;
-        magnitudes.extend(assignments.values().filter(|value| !is_draw(value)));
         for (origin, part) in records.parts(within) {
             let records = part.iter().filter(|&&byte| byte != lb8::ABSTAIN).count();
             counts[origin.index()].push(records as u32);
             pairs += part.len() as u64;
         }
     }
-    let scale = lb8::scale_exponent(&mut magnitudes).unwrap_or(exponent);
+    let scale = scale_exponent(manifest, records, has_weight).unwrap_or(exponent);
     let add = |sum, (round, update): &(u64, Arc<RoundUpdate>)| {
         with_update(sum, rules, settings.learning_rate_in(*round), update)
     };
@@ -240,6 +253,7 @@ pub(super) fn conclude(
         audits,
         calls,
         search: search.clone(),
+        size_next: spsa::next_size(manifest, records, &reports),
         watch: Watch::default(),
         reputation: reputation(records, updates),
     };
@@ -266,6 +280,25 @@ pub(super) fn conclude(
         method: MethodOutcome::Subspace(own),
     };
     Conclusion { outcome, update, exclusions }
+}
+
+/// The exponent of the scale that suits a height's records.
+fn scale_exponent(
+    manifest: &Manifest,
+    records: Records<'_>,
+    has_weight: impl Fn(Origin) -> bool + Copy,
+) -> Option<i32> {
+    if manifest.spsa.is_some() {
+        return spsa::scale_exponent(records, has_weight);
+    }
+    let mut magnitudes = Vec::new();
+    for within in 0..manifest.rounds_per_height as usize {
+        let mut assignments = records.assignments(within);
+        assignments.retain(has_weight);
+        let is_draw = |value: &f64| manifest.is_black_box() && *value == 0.0;
+        magnitudes.extend(assignments.values().filter(|value| !is_draw(value)));
+    }
+    lb8::scale_exponent(&mut magnitudes)
 }
 
 /// The members' credits after a height, whose rounds have these updates.

@@ -1,13 +1,13 @@
 //! When a node adds no more records to a height.
 
-use super::SubspaceTraining;
+use super::ProjectedTraining;
 use crate::base::id::Origin;
 use crate::base::time::Time;
 use crate::protocol::LAG_ROUNDS;
 use crate::protocol::deciding::Deciding;
 use crate::protocol::run::Run;
 
-impl SubspaceTraining {
+impl ProjectedTraining {
     /// Whether a height has just become complete. It must be closed here. Then either all active members were seen to
     /// go on, or enough time has passed.
     pub(super) fn completes(&self, run: &Run, deciding: &Deciding, height: u64, now: Time) -> bool {

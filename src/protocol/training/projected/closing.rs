@@ -10,7 +10,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::SubspaceTraining;
+use super::ProjectedTraining;
 use super::records::Records;
 use super::references::{self, Heard};
 use crate::base::id::{Origin, Round};
@@ -18,7 +18,7 @@ use crate::base::time::Time;
 use crate::protocol::deciding::Deciding;
 use crate::protocol::run::Run;
 use crate::protocol::{Event, Output};
-use crate::subspace::lb8;
+use crate::spsa::lb8;
 
 /// The part of the quotas with which a round closes, in 1/16.
 const ENOUGH_16: u64 = 8;
@@ -93,7 +93,7 @@ impl Closing {
     }
 }
 
-impl SubspaceTraining {
+impl ProjectedTraining {
     /// Closes every round that can be closed.
     pub(super) fn close_rounds(
         &mut self,
@@ -288,7 +288,7 @@ impl SubspaceTraining {
             let rounds = f64::from(run.rules.manifest.rounds_per_height);
             return Time::from_secs_f64(FOLLOWER_PATIENCE_S / rounds);
         }
-        let round_s = self.own_round_s(run).unwrap_or(0.0) + self.between_pieces_s(run);
+        let round_s = self.own_round_s(run).unwrap_or(0.0) + self.clock_wait_s(run);
         let base = run.config.patience.max(Time::from_secs_f64(6.0 * round_s));
         Time(base.0.saturating_mul(1 << self.closing.impatient.min(5)))
     }

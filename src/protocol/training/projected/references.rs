@@ -14,7 +14,7 @@ use crate::protocol::run_state::RunState;
 use crate::run::attendance::Attendance;
 use crate::run::manifest::Manifest;
 use crate::sparse::finding::Finding;
-use crate::subspace::round::RoundUpdate;
+use crate::spsa::update::RoundUpdate;
 
 /// The members whose records or reports count.
 pub(super) enum Heard {

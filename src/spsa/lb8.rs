@@ -150,6 +150,83 @@ pub fn scale_exponent(values: &mut [f64]) -> Option<i32> {
     Some(clamp(floor + up))
 }
 
+/// The number of codes by which a magnitude of `high` must fall to be at most `low`.
+pub(super) fn codes_between(low: f64, mut high: f64) -> u8 {
+    let mut codes = 0;
+    while high > low && codes < 127 {
+        high /= f64::from(OCTAVE[1]);
+        codes += 1;
+    }
+    codes
+}
+
+/// The values of bytes in units of the scale, after each code has been `replaced`. An abstention is
+/// NaN.
+pub(super) fn decode_all(bytes: &[u8], replaced: impl Fn(u8) -> u8) -> Vec<f32> {
+    let mut values = [0.0; 256];
+    for code in 0..128 {
+        values[code] = LEVELS[usize::from(replaced(code as u8))];
+        values[code + 128] = -values[code];
+    }
+    values[usize::from(ABSTAIN)] = f32::NAN;
+    bytes.iter().map(|&byte| values[usize::from(byte)]).collect()
+}
+
+/// How often each magnitude occurs among some bytes. Its results are in units of the scale.
+pub(crate) struct Histogram([u32; 128]);
+
+impl Default for Histogram {
+    fn default() -> Histogram {
+        Histogram([0; 128])
+    }
+}
+
+impl Histogram {
+    /// Counts all bytes but the abstentions.
+    pub(crate) fn of<'a>(bytes: impl IntoIterator<Item = &'a u8>) -> Histogram {
+        let mut counts = [0; 256];
+        bytes.into_iter().for_each(|&byte| counts[usize::from(byte)] += 1);
+        counts[usize::from(ABSTAIN)] = 0;
+        Histogram(std::array::from_fn(|code| counts[code] + counts[code + 128]))
+    }
+
+    /// Adds the bytes of another histogram, after each code has been `replaced`.
+    pub(super) fn add(&mut self, other: &Histogram, replaced: impl Fn(u8) -> u8) {
+        for (code, count) in (0..).zip(other.0) {
+            self.0[usize::from(replaced(code))] += count;
+        }
+    }
+
+    pub(super) fn count(&self) -> usize {
+        self.0.iter().sum::<u32>() as usize
+    }
+
+    /// Of an even number of magnitudes, this is the lower middle one. Without any, it is zero.
+    pub(crate) fn median(&self) -> f32 {
+        let all = self.count();
+        let mut below = 0;
+        let middle = self.0.iter().position(|&count| {
+            below += count as usize;
+            2 * below >= all
+        });
+        LEVELS[middle.unwrap_or(0)]
+    }
+
+    pub(super) fn mean(&self) -> f32 {
+        self.mean_of(|magnitude| magnitude) as f32
+    }
+
+    pub(super) fn rms(&self) -> f64 {
+        self.mean_of(|magnitude| magnitude * magnitude).sqrt()
+    }
+
+    fn mean_of(&self, value: impl Fn(f64) -> f64) -> f64 {
+        let terms =
+            self.0.iter().zip(LEVELS).map(|(&count, level)| f64::from(count) * value(level.into()));
+        terms.sum::<f64>() / self.count().max(1) as f64
+    }
+}
+
 fn clamp(exponent: i32) -> i32 {
     exponent.clamp(EXPONENT_MIN, EXPONENT_MAX)
 }

@@ -4,7 +4,7 @@
 //! step or two wide, so a slope that was measured one step too early is largely wrong. A member therefore waits for the rest of the
 //! last round, but only for a part of its own round, and only for members that were on time before.
 
-use super::SubspaceTraining;
+use super::ProjectedTraining;
 use crate::base::id::Origin;
 use crate::base::time::Time;
 use crate::protocol::deciding::Deciding;
@@ -24,7 +24,7 @@ pub(super) struct Wait {
     pub(super) until: Option<Time>,
 }
 
-impl SubspaceTraining {
+impl ProjectedTraining {
     /// Whether the run's probes adapt, and the function's noise lets them be narrow.
     pub(super) fn has_narrow_probes(&self, run: &Run, deciding: &Deciding) -> bool {
         let searches = self.rounds.searches.as_ref();

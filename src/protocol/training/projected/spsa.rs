@@ -1,0 +1,89 @@
+//! Connects [`crate::spsa`] to the records and settings of a height.
+
+use super::ProjectedTraining;
+use super::records::Records;
+use crate::base::id::{Origin, Round};
+use crate::base::time::Time;
+use crate::protocol::agreed::HeightSettings;
+use crate::protocol::deciding::Deciding;
+use crate::protocol::run::Run;
+use crate::run::manifest::Manifest;
+use crate::spsa::aggregation::Values;
+use crate::spsa::deal::Deal;
+use crate::spsa::lb8::{self, Histogram};
+use crate::spsa::size::{RoundPlan, RoundSize};
+use crate::subspace::job::Assignment;
+use crate::subspace::projected_gradient::Gradient;
+
+/// Who probes which slots in a round of the height with these settings.
+pub(super) fn deal(run: &Run, settings: &HeightSettings, plan: RoundPlan, round: u64) -> Deal {
+    let draws = run.rules.manifest.draws();
+    Deal::new(plan.table, &draws, Round(round), settings.roster_len, &settings.active)
+}
+
+impl ProjectedTraining {
+    /// This node's next probes. `None` while it waits for its clock.
+    pub(super) fn next_probes(
+        &mut self,
+        run: &Run,
+        settings: &HeightSettings,
+        plan: RoundPlan,
+        me: Origin,
+        now: Time,
+    ) -> Option<Assignment> {
+        let abstains = run.follows || self.is_overdue(run);
+        let worker = &mut self.worker;
+        let pace_s = self.closing.pace_s.unwrap_or(f64::INFINITY);
+        let piece = if abstains {
+            Ok(plan.table.probes() - worker.position)
+        } else {
+            worker.prober.as_mut()?.next_piece(plan, worker.position, pace_s, now)
+        };
+        worker.due = piece.err();
+        let piece = piece.ok()?;
+        let deal = deal(run, settings, plan, worker.round);
+        let slots = deal.assignment(me).skip(worker.position).take(piece).collect();
+        worker.position += piece;
+        Some(Assignment {
+            spsa_rows: Some(plan.rows),
+            ..Assignment::new(Round(worker.round), slots, run.me, Gradient::Probe)
+        })
+    }
+
+    /// The decoded records of a round. A member that `counts` refuses does not even shift their usual
+    /// size.
+    pub(super) fn probed_values(
+        &self,
+        run: &Run,
+        deciding: &Deciding,
+        round: u64,
+        counts: impl Fn(Origin) -> bool,
+    ) -> Option<Values> {
+        let (records, within) = self.records_of(run, deciding, round)?;
+        let settings = records.settings.subspace();
+        let deal = deal(run, records.settings, settings.spsa?, round);
+        let bytes =
+            Vec::from_iter(records.unsuspected(within).filter(|(origin, _)| counts(*origin)));
+        Some(Values::new(&run.rules.manifest, deal, settings.exponent, &bytes))
+    }
+}
+
+/// The exponent of the scale that suits a height's records, of the members that `counts` accepts.
+pub(super) fn scale_exponent(records: Records<'_>, counts: impl Fn(Origin) -> bool) -> Option<i32> {
+    let all = (0..records.settings.limits.rounds).flat_map(|within| records.unsuspected(within));
+    let bytes = all.filter(|(origin, _)| counts(*origin)).flat_map(|(_, bytes)| bytes);
+    let change = lb8::scale_exponent(&mut [Histogram::of(bytes).median().into()])?;
+    Some(records.settings.subspace().exponent + change)
+}
+
+/// The size of the rounds in the height after next. A proposal follows a report's first byte.
+pub(super) fn next_size(
+    manifest: &Manifest,
+    records: Records<'_>,
+    reports: &[&[u8]],
+) -> Option<RoundSize> {
+    manifest.spsa?;
+    let proposals = reports.iter().filter_map(|report| report.get(1..)?.first_chunk().copied());
+    RoundSize::agreed(&Vec::from_iter(proposals), manifest.faulty_of(reports.len()))
+        .or_else(|| records.state.last()?.subspace().size_next)
+}

@@ -1,0 +1,33 @@
+//! The settings of SPSA. Its slots, its aggregation rule and its audits have those of [`Subspace`](super::Subspace).
+
+use serde::{Deserialize, Serialize};
+
+use super::check::{check_ranges, require};
+use super::{Manifest, ManifestError, MethodKind};
+
+/// The size of the first rounds. Later ones follow the members' speed and links.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct Spsa {
+    /// The most probes of a member in a round.
+    pub probes: u16,
+    /// The rows of a probe: the first ones of the member's minibatch.
+    pub rows: u32,
+    /// Whether all rounds keep this size.
+    pub fixed: bool,
+}
+
+impl Manifest {
+    pub(super) fn check_spsa(&self) -> Result<(), ManifestError> {
+        let Some(spsa) = self.spsa else { return Ok(()) };
+        require!(
+            self.method == MethodKind::Spsa && !self.is_black_box(),
+            "spsa",
+            "is only for a model with the method spsa: leave it out"
+        );
+        check_ranges(&[
+            ("spsa.probes", spsa.probes.into(), 1, self.subspace.slots_per_round.into()),
+            ("spsa.rows", spsa.rows.into(), 1, self.batch.into()),
+        ])
+    }
+}

@@ -1,0 +1,161 @@
+//! From the bytes of a round to its update.
+//!
+//! 1. Each record is scaled down to at most the median size, so that no member is louder than the
+//!    usual one. A byte is a logarithm, so that is a subtraction.
+//! 2. Members are compared in the slots that they share ([`Values::sums`]).
+//! 3. The run's rule weighs them by these sums over the last rounds ([`choose`]). By default, that is
+//!    MoNNA's momentum and nearest neighbors (`aggregation/monna.rs`).
+//! 4. The values of the members with weight are averaged in each slot ([`Values::update`]).
+
+use super::deal::Deal;
+use super::lb8::{self, Histogram};
+use super::update::{self, CLIP, RoundUpdate};
+use crate::aggregation::{BlockValues, Choice, Limits, Momenta, RoundRecords};
+use crate::base::float::pow2_f64;
+use crate::base::id::Origin;
+use crate::run::manifest::Manifest;
+
+/// The fewest values from which a record's size is judged. With fewer, each is clipped alone.
+pub(crate) const SIZED_MIN: usize = 8;
+
+/// A member is *small* with less than one in this number of a usual member's values. It keeps its
+/// weight down to this reputation.
+const SMALL: usize = 4;
+const SMALL_REPUTATION_MIN: f64 = -0.25;
+
+/// The decoded records of a round.
+pub struct Values {
+    deal: Deal,
+    /// The scale of the bytes, which is the unit of the other numbers.
+    unit: f64,
+    /// The median magnitude of all values, or their mean magnitude if that is zero.
+    typical: f32,
+    /// Each member's values in the order of its slots. An abstention is NaN.
+    records: Vec<(Origin, Vec<f32>)>,
+}
+
+impl Values {
+    /// Decodes the members' bytes, which have the scale `2^exponent`. Members are in roster order.
+    pub fn new(
+        manifest: &Manifest,
+        deal: Deal,
+        exponent: i32,
+        bytes: &[(Origin, &[u8])],
+    ) -> Values {
+        let histograms = Vec::from_iter(bytes.iter().map(|&(_, bytes)| Histogram::of(bytes)));
+        let size = |record: &Histogram| (record.count() >= SIZED_MIN).then(|| record.rms());
+        let sizes = Vec::from_iter(histograms.iter().map(size));
+        let mut sorted = Vec::from_iter(sizes.iter().flatten().copied());
+        sorted.sort_by(f64::total_cmp);
+        let usual = match sorted.get(sorted.len().saturating_sub(1) / 2) {
+            Some(&median) if !manifest.subspace.overrides.is_unclipped => median,
+            _ => f64::from(f32::MAX),
+        };
+        let mut all = Histogram::default();
+        let mut records = Vec::with_capacity(bytes.len());
+        for ((&(origin, bytes), histogram), size) in bytes.iter().zip(&histograms).zip(sizes) {
+            let (excess, highest) = match size {
+                Some(size) => (lb8::codes_between(usual, size), u8::MAX),
+                None => (0, lb8::encode(CLIP * usual, 0)),
+            };
+            let clipped = |code: u8| code.saturating_sub(excess).min(highest);
+            all.add(histogram, clipped);
+            records.push((origin, lb8::decode_all(bytes, clipped)));
+        }
+        let median = all.median();
+        let typical = if median > 0.0 { median } else { all.mean() };
+        Values { deal, unit: pow2_f64(exponent), typical, records }
+    }
+
+    /// The values of each member in each block, by slot and then by member.
+    fn blocks(&self) -> Vec<BlockValues<'_>> {
+        let mut blocks = Vec::new();
+        for &(origin, ref values) in &self.records {
+            let own = self.deal.blocks(origin).zip(values.chunks(self.deal.block_len()));
+            blocks.extend(own.map(|(first_slot, values)| BlockValues {
+                first_slot,
+                origin,
+                values,
+            }));
+        }
+        blocks.sort_by_key(|block| block.first_slot);
+        blocks
+    }
+
+    /// What an aggregation rule remembers of the round.
+    pub fn sums(&self) -> RoundRecords {
+        RoundRecords::of_blocks(&self.blocks(), self.typical, self.unit)
+    }
+
+    /// What the round adds to the model, with the weights of `choice`. Up to `faulty` members may lie.
+    pub fn update(
+        &self,
+        manifest: &Manifest,
+        Choice { weights, trust }: Choice,
+        faulty: usize,
+        learning_rate: f64,
+    ) -> RoundUpdate {
+        let rule = manifest.rule();
+        let typical = f64::from(self.typical) * self.unit;
+        let clip = rule.clip().map_or(f64::INFINITY, |clip| clip * typical);
+        let mut averages = vec![None; self.deal.slots()];
+        for block in self.blocks().chunk_by(BlockValues::is_beside) {
+            let averages = &mut averages[block[0].first_slot..][..self.deal.block_len()];
+            rule.combine_block(block, self.unit, &weights, Limits { faulty, clip }, averages);
+        }
+        RoundUpdate { pages: update::normalized(&averages, learning_rate), weights, trust }
+    }
+}
+
+/// The origins of a round, as an aggregation rule sees them.
+#[derive(Clone, Copy, Debug)]
+pub struct Candidates<'a> {
+    /// Members in the roster.
+    pub origins: usize,
+    /// Members that may lie.
+    pub faulty: usize,
+    /// Excluded origins.
+    pub excluded: &'a [Origin],
+    /// The reputation of members from earlier rounds ([`crate::aggregation::Reputation`]).
+    pub reputation: &'a [Option<f64>],
+}
+
+/// Weighs the origins for the last round of a window. The window has the rounds that the aggregation rule looks at, from the
+/// oldest on.
+pub fn choose(manifest: &Manifest, window: &[&RoundRecords], candidates: Candidates<'_>) -> Choice {
+    let momenta = Momenta {
+        rounds: &window[window.len().saturating_sub(manifest.subspace.window as usize)..],
+        beta: f64::from(manifest.subspace.beta_permille) / 1000.0,
+        origins: candidates.origins,
+        excluded: candidates.excluded,
+        reputation: candidates.reputation,
+    };
+    let mut choice = manifest.rule().choose(&momenta, candidates.faulty);
+    if let Some(round) = window.last().filter(|_| manifest.ruleset().subspace.noise_tolerance) {
+        spare_small_members(&mut choice.weights, round, candidates);
+    }
+    choice
+}
+
+/// Gives members with very few values their weight back, unless they have opposed the others in the long run. Such a member
+/// agrees less with the others only because it is noisier, and a liar with so few slots can do little harm.
+fn spare_small_members(weights: &mut [f64], round: &RoundRecords, candidates: Candidates<'_>) {
+    let mut counts = round.counts().to_vec();
+    counts.resize(weights.len(), 0);
+    let mut sorted = counts.clone();
+    sorted.sort_unstable_by(|a, b| b.cmp(a));
+    let usual = sorted.get(candidates.faulty).copied().unwrap_or(0);
+    let Some(least) = weights.iter().copied().filter(|weight| *weight > 0.0).reduce(f64::min)
+    else {
+        return;
+    };
+    for (origin, weight) in (0..).map(Origin).zip(weights) {
+        let reputation = candidates.reputation.get(origin.index()).copied().flatten();
+        if (1..usual / SMALL).contains(&counts[origin.index()])
+            && reputation.is_none_or(|own| own >= SMALL_REPUTATION_MIN)
+            && !candidates.excluded.contains(&origin)
+        {
+            *weight = weight.max(least);
+        }
+    }
+}

@@ -1,0 +1,22 @@
+//! SPSA: training from forward passes only, with one byte per probe.
+//!
+//! | step of a round | file | paper |
+//! |---|---|---|
+//! | A member's Poisson clock fires. | [`clock`] | *DADAO* |
+//! | It takes its share of the round's directions. | [`deal`], [`worker`] | |
+//! | It probes the loss along each of them. | [`probe`] | Spall 1992 |
+//! | Each result becomes a byte, and is gossiped. | [`lb8`] | *Just One Byte* |
+//! | Members without near neighbors are left out. | [`aggregation`] | *MoNNA* |
+//! | The mean of the others moves the model. | [`update`] | |
+//!
+//! [`size`] fits the rounds to the members' speed and links. `protocol/training/projected/spsa.rs`
+//! connects these parts to gossip and consensus.
+
+pub mod aggregation;
+pub mod clock;
+pub mod deal;
+pub mod lb8;
+pub mod probe;
+pub mod size;
+pub mod update;
+pub mod worker;

@@ -1,0 +1,183 @@
+//! The size of a round: how many probes a member makes, and on how many rows.
+//!
+//! A round costs a signature, exchanges and an update, however few probes it has. So a member should
+//! compute for a while, and at least as long as it would wait for its links anyway. That time goes
+//! into probes, until all slots are taken or the links are full. Time that the links still leave
+//! goes into more rows for each byte.
+//!
+//! Once per height, each member proposes the size that suits it. The medians count in the height
+//! after next, so fewer than half of the members cannot choose it. No longer record counts.
+
+use bincode::{Decode, Encode};
+
+use super::deal::Table;
+use crate::model::objective::Objective;
+use crate::run::manifest::{Manifest, Spsa};
+
+/// How long a member computes in a round, in seconds. Its other work then takes a few percent.
+const ROUND_S: f64 = 0.05;
+
+/// Links are full if frames queue for longer than this, in seconds.
+const QUEUE_S: f64 = 0.25;
+
+/// Full links never shorten a record below this length. Signatures would outweigh what that saves.
+const LINK_PROBES_MIN: f64 = 256.0;
+
+/// So many bytes per round cost nothing. With a tiny model, all members thus probe all slots.
+const FREE_BYTES: usize = 2048;
+
+/// The largest factor of a probe's rows.
+const ROW_FACTOR_MAX: u8 = 4;
+
+/// The speed of a modelled core, in operations per second.
+const MODELLED_SPEED: f64 = 1e10;
+
+/// The seconds that a modelled core needs for one probe on one row, if the model tells its work.
+/// The first rounds and simulations use this instead of a measured time, so that a seed repeats them.
+pub fn modelled_row_s(objective: &dyn Objective) -> Option<f64> {
+    Some(objective.batched_probes()?.operations() as f64 / MODELLED_SPEED)
+}
+
+/// The settings of a new run in which a probe takes about `row_s` seconds per row. The user may have
+/// `fixed` the probes per round.
+pub fn settings(manifest: &Manifest, row_s: Option<f64>, fixed: Option<u16>) -> Spsa {
+    let quarter = manifest.batch.div_ceil(4);
+    let fitting = row_s.map_or(0, |row_s| (ROUND_S / (row_s * f64::from(quarter))) as usize);
+    let probes = fitting.max(manifest.probes()).min(manifest.subspace.slots_per_round as usize);
+    // The members that share a slot of a costly model split its rows.
+    let parts = if fitting < manifest.probes() { manifest.probe_factor() } else { 1 };
+    Spsa {
+        probes: fixed.unwrap_or(probes as u16),
+        rows: quarter.div_ceil(parts as u32),
+        fixed: fixed.is_some(),
+    }
+}
+
+/// The times of a member's usual link, in seconds.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct LinkTimes {
+    /// The shortest round trip.
+    pub shortest_s: f64,
+    /// The mean of the last round trips. It includes the time that frames queue.
+    pub mean_s: f64,
+}
+
+/// What a member proposes, or what the members have agreed on. [`RoundPlan::new`] limits both numbers.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Encode, Decode)]
+pub struct RoundSize {
+    probes: u16,
+    /// The rows of a probe, as a multiple of [`Spsa::rows`].
+    row_factor: u8,
+}
+
+impl RoundSize {
+    /// The number of its bytes in a member's report. Zeros propose nothing.
+    pub(crate) const LEN: usize = 3;
+
+    /// The size for a member whose probes take `probe_s` seconds on [`Spsa::rows`] rows. Its links
+    /// have these times while records have the `present` number of probes.
+    pub(crate) fn proposed(probe_s: f64, links: LinkTimes, present: usize) -> RoundSize {
+        let present = present as f64;
+        let queue_s = (links.mean_s - links.shortest_s).max(f64::MIN_POSITIVE);
+        let by_links = (present * QUEUE_S / queue_s).max(LINK_PROBES_MIN);
+        let by_speed = ROUND_S.max(links.shortest_s) / probe_s;
+        let probes = by_speed.min(by_links);
+        let waiting_s = if by_links < present { links.mean_s } else { links.shortest_s };
+        let row_factor = waiting_s / (present * probe_s);
+        RoundSize { probes: (probes as u16).max(1), row_factor: (row_factor as u8).max(1) }
+    }
+
+    /// Its bytes in a member's report.
+    pub(crate) fn to_bytes(self) -> [u8; RoundSize::LEN] {
+        let [low, high] = self.probes.to_le_bytes();
+        [low, high, self.row_factor]
+    }
+
+    /// The medians of the members' proposals. Of two middle ones the higher counts, so that a slow
+    /// member does not hold back a fast one. `None` if `faulty` members could have chosen them.
+    pub(crate) fn agreed(reports: &[[u8; RoundSize::LEN]], faulty: usize) -> Option<RoundSize> {
+        let proposals = reports.iter().filter(|report| **report != [0; RoundSize::LEN]);
+        let (mut probes, mut factors): (Vec<u16>, Vec<u8>) =
+            proposals.map(|&[low, high, factor]| (u16::from_le_bytes([low, high]), factor)).unzip();
+        probes.sort_unstable();
+        factors.sort_unstable();
+        let middle = probes.len() / 2;
+        (probes.len() > 2 * faulty)
+            .then(|| RoundSize { probes: probes[middle], row_factor: factors[middle] })
+    }
+}
+
+/// The work of a member in each round of a height.
+#[derive(Clone, Copy, Debug)]
+pub struct RoundPlan {
+    /// Its probes.
+    pub table: Table,
+    /// The rows of each probe.
+    pub rows: u32,
+}
+
+impl RoundPlan {
+    /// The plan for this number of active members, which may have `agreed` on a size. `None` if the
+    /// run has another method.
+    pub fn new(
+        manifest: &Manifest,
+        members: usize,
+        agreed: Option<RoundSize>,
+    ) -> Option<RoundPlan> {
+        let Spsa { probes, rows, fixed } = manifest.spsa?;
+        if fixed {
+            return Some(RoundPlan { table: Table::new(manifest, members, probes.into()), rows });
+        }
+        let size = agreed.unwrap_or(RoundSize { probes, row_factor: 1 });
+        let most = manifest.assignment_len(members).max(FREE_BYTES / members.max(1));
+        let probes = usize::from(size.probes).max(manifest.probes()).min(most);
+        let rows = rows * u32::from(size.row_factor.clamp(1, ROW_FACTOR_MAX));
+        Some(RoundPlan {
+            table: Table::new(manifest, members, probes),
+            rows: rows.min(manifest.batch),
+        })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::aggregation::Rule;
+    use crate::run::manifest::Subspace;
+
+    /// The probes and rows of seven members.
+    fn planned(size: Option<RoundSize>, fixed: Option<u16>) -> (usize, u32) {
+        let subspace = Subspace { redundancy: 3, selection: Rule::Nna, ..Subspace::default() };
+        let mut manifest = Manifest::template_with(subspace);
+        manifest.spsa = Some(settings(&manifest, Some(1e-8), fixed));
+        let plan = RoundPlan::new(&manifest, 7, size).unwrap();
+        (plan.table.probes(), plan.rows)
+    }
+
+    #[test]
+    fn rounds_follow_speed_and_links_unless_they_are_fixed() {
+        for (case, probe_s, shortest_s, mean_s, expected) in [
+            ("a cheap model", 1e-6, 0.001, 0.002, (1728, 64)),
+            ("a costlier model", 1e-4, 0.001, 0.002, (480, 64)),
+            ("a very costly model", 1.0, 0.001, 0.002, (96, 64)),
+            ("a costlier model on distant links", 1e-4, 0.1, 0.1, (960, 64)),
+            ("distant links", 1e-6, 0.1, 0.1, (1728, 256)),
+            ("thin links", 1e-6, 0.001, 0.9, (480, 256)),
+        ] {
+            let size = RoundSize::proposed(probe_s, LinkTimes { shortest_s, mean_s }, 1728);
+            assert_eq!(planned(Some(size), None), expected, "{case}");
+            assert_eq!(planned(Some(size), Some(300)), (300, 64), "{case}");
+        }
+    }
+
+    #[test]
+    fn liars_cannot_choose_the_size() {
+        let honest = RoundSize { probes: 500, row_factor: 2 };
+        for lie in [[255; 3], [1, 0, 0]] {
+            let mut reports = vec![lie, lie, [0; 3], honest.to_bytes(), honest.to_bytes()];
+            assert_eq!(RoundSize::agreed(&reports, 2), None);
+            reports.push(honest.to_bytes());
+            assert_eq!(RoundSize::agreed(&reports, 2), Some(honest));
+        }
+    }
+}
