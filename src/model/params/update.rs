@@ -30,6 +30,7 @@ pub struct Update {
 /// The integer of a coefficient: `value / 2^COEFFICIENT_LOG2`, ties to even.
 ///
 /// Values beyond the range of `i64` saturate; NaN is zero.
+#[inline]
 pub fn coefficient(value: f64) -> i64 {
     kernel::round(value * pow2_f64(-COEFFICIENT_LOG2))
 }

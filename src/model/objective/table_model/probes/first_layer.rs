@@ -14,6 +14,7 @@
 use pulp::Simd;
 
 use super::super::layer::Layer;
+use super::aligned::Aligned;
 use super::lanes::{self, WIDEST};
 use crate::direction::PAGE_SLOTS;
 
@@ -66,27 +67,26 @@ pub(super) struct Changes<S: Simd> {
     simd: S,
     spans: Spans,
     /// The perturbation of the layer's parameters at the span's first slot.
-    steps: Vec<f32>,
+    steps: Aligned<f32>,
     /// A vector for each row of the transform and each unit.
-    table: Vec<S::f32s>,
-    sums: Vec<S::f32s>,
-    ones: Vec<f32>,
-    signs: Vec<f32>,
+    table: Aligned<S::f32s>,
+    sums: Aligned<S::f32s>,
+    ones: Aligned<f32>,
+    signs: Aligned<f32>,
 }
 
 impl<S: Simd> Changes<S> {
     #[inline(always)]
     pub(super) fn new(simd: S, layer: &Layer, spans: Spans) -> Changes<S> {
-        let zero = simd.splat_f32s(0.0);
-        let ones = vec![1.0; layer.outputs.next_multiple_of(WIDEST)];
+        let signs = layer.outputs.next_multiple_of(WIDEST);
         Changes {
             simd,
             spans,
-            steps: vec![0.0; layer.len().next_multiple_of(WIDEST)],
-            table: vec![zero; layer.outputs << spans.row_bits],
-            sums: vec![zero; layer.outputs],
-            signs: ones.clone(),
-            ones,
+            steps: Aligned::new(0.0, layer.len().next_multiple_of(WIDEST)),
+            table: Aligned::new(0.0, layer.outputs << spans.row_bits),
+            sums: Aligned::new(0.0, layer.outputs),
+            ones: Aligned::new(1.0, signs),
+            signs: Aligned::new(1.0, signs),
         }
     }
 
@@ -102,18 +102,19 @@ impl<S: Simd> Changes<S> {
     pub(super) fn compute(&mut self, inputs: &[S::f32s]) {
         let units = self.sums.len();
         let rows = 1 << self.spans.row_bits;
+        let table = &mut *self.table;
         if inputs.len() < rows {
-            self.table.fill(self.simd.splat_f32s(0.0));
+            table.fill(self.simd.splat_f32s(0.0));
         }
         // Inputs that are `rows` apart belong to the same row of a unit, and no others do.
         for input in 0..rows.min(inputs.len()) {
             let first = input * units;
             lanes::product(self.simd, &inputs[input..], rows, &self.steps[first..], &mut self.sums);
             for (unit, sum) in self.sums.iter().enumerate() {
-                self.table[self.spans.row(first + unit) * units + unit] = *sum;
+                table[self.spans.row(first + unit) * units + unit] = *sum;
             }
         }
-        lanes::transform(self.simd, &mut self.table, units);
+        lanes::transform(self.simd, table, units);
     }
 
     /// Writes the layer's outputs at a slot of the span, but no value below `floor`.
@@ -128,7 +129,7 @@ impl<S: Simd> Changes<S> {
         let simd = self.simd;
         let sign_slot = slot & !(usize::MAX << self.spans.sign_bits);
         lanes::perturb(simd, None, &self.ones, 0, sign_slot, &mut self.signs);
-        let changes = self.table[self.spans.row(slot) * base.len()..].iter().zip(&self.signs);
+        let changes = self.table[self.spans.row(slot) * base.len()..].iter().zip(&*self.signs);
         for ((out, base), (change, sign)) in out.iter_mut().zip(base).zip(changes) {
             let output = simd.mul_add_e_f32s(*change, simd.splat_f32s(*sign), *base);
             *out = simd.max_f32s(output, simd.splat_f32s(floor));

@@ -4,6 +4,7 @@ use pulp::{Simd, WithSimd};
 
 use super::super::TableModel;
 use super::first_layer::{Changes, Spans};
+use super::aligned::Aligned;
 use super::lanes::{self, WIDEST};
 use super::tile::Tile;
 
@@ -26,7 +27,7 @@ pub(super) struct Forward<'a> {
 /// A tile at the unperturbed parameters.
 struct Unperturbed<S: Simd> {
     tile: Tile<S>,
-    first_outputs: Vec<S::f32s>,
+    first_outputs: Aligned<S::f32s>,
     losses: S::f32s,
 }
 
@@ -38,11 +39,11 @@ impl WithSimd for Forward<'_> {
         let mut upper = UpperLayers::new(simd, self.model, self.weights);
         let mut changes = Changes::new(simd, &self.model.layers[0], self.spans);
         // Each row is added to the same lane with vectors of any width, so all give the same sums.
-        let mut sums = vec![[0.0; WIDEST]; self.slots.len()];
+        let mut sums = Aligned::<[f32; WIDEST]>::new(0.0, self.slots.len());
         for rows in self.batch.chunks(HELD_ROWS) {
             let mut tiles = Vec::new();
             for rows in rows.chunks(S::F32_LANES) {
-                tiles.push(upper.unperturbed(self.weights, Tile::new(simd, self.model, rows)));
+                tiles.push(upper.unperturbed(self.weights, Tile::new(self.model, rows)));
             }
             let mut done = 0;
             for slots in self.spans.split(self.slots) {
@@ -76,9 +77,9 @@ struct UpperLayers<'a, S: Simd> {
     model: &'a TableModel,
     /// The number of the first parameter in `weights`.
     first: usize,
-    weights: Vec<f32>,
+    weights: Aligned<f32>,
     /// The outputs of each layer, and then 1 for the next layer's biases.
-    values: Vec<Vec<S::f32s>>,
+    values: Vec<Aligned<S::f32s>>,
     /// The lowest output of the first layer: zero if a rectifier follows it.
     floor: f32,
 }
@@ -87,13 +88,12 @@ impl<'a, S: Simd> UpperLayers<'a, S> {
     #[inline(always)]
     fn new(simd: S, model: &'a TableModel, weights: &[f32]) -> Self {
         let first = model.layers[0].end() / WIDEST * WIDEST;
-        let one = simd.splat_f32s(1.0);
         UpperLayers {
             simd,
             model,
             first,
-            weights: weights[first..].to_vec(),
-            values: model.layers.iter().map(|layer| vec![one; layer.outputs + 1]).collect(),
+            weights: Aligned::new(0.0, weights.len() - first),
+            values: model.layers.iter().map(|layer| Aligned::new(1.0, layer.outputs + 1)).collect(),
             floor: if model.layers.len() > 1 { 0.0 } else { f32::NEG_INFINITY },
         }
     }
@@ -101,9 +101,9 @@ impl<'a, S: Simd> UpperLayers<'a, S> {
     #[inline(always)]
     fn unperturbed(&mut self, weights: &[f32], tile: Tile<S>) -> Unperturbed<S> {
         let floor = self.simd.splat_f32s(self.floor);
-        let mut first_outputs = vec![floor; self.model.layers[0].outputs];
+        let mut first_outputs = Aligned::new(0.0, self.model.layers[0].outputs);
         lanes::product(self.simd, &tile.inputs, 1, weights, &mut first_outputs);
-        for (value, output) in self.values[0].iter_mut().zip(&first_outputs) {
+        for (value, output) in self.values[0].iter_mut().zip(&*first_outputs) {
             *value = self.simd.max_f32s(*output, floor);
         }
         self.weights.copy_from_slice(&weights[self.first..]);

@@ -10,8 +10,11 @@ use pulp::Simd;
 /// The lanes of the widest vector.
 pub(super) const WIDEST: usize = 16;
 
-/// The rows of the Walsh matrix of that size, and their opposites.
-static WALSH: [[[f32; WIDEST]; 2]; WIDEST] = {
+/// The rows of the Walsh matrix of that size, each with its opposite.
+#[repr(align(64))]
+struct Walsh([[[f32; WIDEST]; 2]; WIDEST]);
+
+static WALSH: Walsh = {
     let mut rows = [[[0.0; WIDEST]; 2]; WIDEST];
     let mut cell = 0;
     while cell < WIDEST * WIDEST {
@@ -22,7 +25,7 @@ static WALSH: [[[f32; WIDEST]; 2]; WIDEST] = {
         rows[row][1][column] = -sign;
         cell += 1;
     }
-    rows
+    Walsh(rows)
 };
 
 /// Writes `weights[i] + steps[i] · (−1)^popcount(slot AND (first + i))`. Without `weights`, they are
@@ -36,7 +39,7 @@ pub(super) fn perturb<S: Simd>(
     slot: usize,
     out: &mut [f32],
 ) {
-    let signs = &WALSH[slot % WIDEST];
+    let signs = &WALSH.0[slot % WIDEST];
     let chunks = out.as_chunks_mut::<WIDEST>().0.iter_mut().zip(steps.as_chunks::<WIDEST>().0);
     for (chunk, (out, steps)) in chunks.enumerate() {
         let parity = (slot & (first + chunk * WIDEST)).count_ones() as usize & 1;
@@ -66,6 +69,8 @@ pub(super) fn product<S: Simd>(
     let mut done = 0;
     while done < outputs.len() {
         done += match outputs.len() - done {
+            // Only AVX-512 has the registers for so many.
+            16.. if S::F32_LANES == WIDEST => columns::<S, 16>(simd, inputs, stride, weights, done, outputs),
             10 => columns::<S, 10>(simd, inputs, stride, weights, done, outputs),
             8.. => columns::<S, 8>(simd, inputs, stride, weights, done, outputs),
             4.. => columns::<S, 4>(simd, inputs, stride, weights, done, outputs),
@@ -87,21 +92,26 @@ fn columns<S: Simd, const N: usize>(
     outputs: &mut [S::f32s],
 ) -> usize {
     let mut sums = [simd.splat_f32s(0.0); N];
-    let mut input = 0;
-    let mut start = first;
-    // Indices cannot wrap. A build with overflow checks would otherwise test that in this loop.
-    let row_stride = stride * outputs.len();
-    while input < inputs.len() {
-        let row = &weights[start..start.wrapping_add(N)];
-        for column in 0..N {
-            let weight = simd.splat_f32s(row[column]);
-            sums[column] = simd.mul_add_e_f32s(inputs[input], weight, sums[column]);
+    if outputs.len() == N && stride == 1 {
+        // This is the usual last layer. Its loop needs no index, and no check of bounds.
+        for (input, row) in inputs.iter().zip(weights.as_chunks().0) {
+            add_scaled(simd, &mut sums, *input, row);
         }
-        input = input.wrapping_add(stride);
-        start = start.wrapping_add(row_stride);
+    } else {
+        let rows = weights[first..].chunks(stride * outputs.len());
+        for (input, row) in inputs.iter().step_by(stride).zip(rows) {
+            add_scaled(simd, &mut sums, *input, row.first_chunk().expect("N columns are left"));
+        }
     }
     outputs[first..first + N].copy_from_slice(&sums);
     N
+}
+
+#[inline(always)]
+fn add_scaled<S: Simd, const N: usize>(simd: S, sums: &mut [S::f32s; N], input: S::f32s, weights: &[f32; N]) {
+    for (sum, weight) in sums.iter_mut().zip(weights) {
+        *sum = simd.mul_add_e_f32s(input, simd.splat_f32s(*weight), *sum);
+    }
 }
 
 /// The Walsh–Hadamard transform of each column of a table with rows of `width` vectors. The number

@@ -4,6 +4,7 @@
 //! probes share the first layer (`first_layer`), and the later layers run once for each (`forward`).
 //! Behind convolutions, little could be shared, so those probes are plain passes in several threads.
 
+mod aligned;
 mod first_layer;
 mod forward;
 mod lanes;
@@ -14,6 +15,7 @@ mod tile;
 use pulp::Arch;
 use rumormill_data::Dataset;
 
+use self::aligned::Aligned;
 use self::first_layer::Spans;
 use self::forward::Forward;
 use super::TableModel;
@@ -58,8 +60,8 @@ impl TableModel {
         threads: usize,
     ) -> Vec<f64> {
         let PageProbes { page, slots, batch, epsilon_log2 } = probes;
-        let mut weights = vec![0.0; self.last().end().next_multiple_of(lanes::WIDEST)];
-        let mut steps = weights.clone();
+        let mut weights = Aligned::new(0.0, self.last().end().next_multiple_of(lanes::WIDEST));
+        let mut steps = Aligned::new(0.0, weights.len());
         state.write(None, &mut weights[..self.dim()]);
         let first = End { direction: &page.direction(0), epsilon_log2, plus: true };
         state.write_perturbation(first, &mut steps[..self.dim()]);

@@ -5,14 +5,15 @@ use pulp::bytemuck::cast_slice_mut;
 
 use super::super::TableModel;
 use super::super::goal::Goal;
+use super::aligned::Aligned;
 use super::lanes;
 
 /// Rows with their goals. If rows are lacking, the last lanes hold zeros and do not count.
 pub(super) struct Tile<S: Simd> {
     /// The features, and then 1 for the biases.
-    pub(super) inputs: Vec<S::f32s>,
+    pub(super) inputs: Aligned<S::f32s>,
     /// What each output should be. For a logistic loss, it is the opposite of the class's sign.
-    targets: Vec<S::f32s>,
+    targets: Aligned<S::f32s>,
     /// The goal of any row, for its kind.
     kind: Goal,
 }
@@ -20,11 +21,11 @@ pub(super) struct Tile<S: Simd> {
 impl<S: Simd> Tile<S> {
     /// Takes these rows of the training table.
     #[inline(always)]
-    pub(super) fn new(simd: S, model: &TableModel, rows: &[u32]) -> Tile<S> {
+    pub(super) fn new(model: &TableModel, rows: &[u32]) -> Tile<S> {
         let table = &model.dataset.train;
         let mut features = vec![1.0; model.dataset.features + 1];
-        let mut inputs = vec![simd.splat_f32s(0.0); features.len()];
-        let mut targets = vec![simd.splat_f32s(0.0); model.last().outputs];
+        let mut inputs = Aligned::<S::f32s>::new(0.0, features.len());
+        let mut targets = Aligned::<S::f32s>::new(0.0, model.last().outputs);
         for (lane, &row) in rows.iter().enumerate() {
             table.features.write_row(row as usize, &mut features[..model.dataset.features]);
             let vectors = cast_slice_mut(&mut inputs).chunks_exact_mut(S::F32_LANES);
@@ -73,7 +74,7 @@ impl<S: Simd> Tile<S> {
         }
         let mut sum = simd.splat_f32s(0.0);
         let mut of_class = sum;
-        for (logit, target) in logits.iter().zip(&self.targets) {
+        for (logit, target) in logits.iter().zip(&*self.targets) {
             let shifted = simd.sub_f32s(*logit, largest);
             sum = simd.add_f32s(sum, lanes::exp(simd, shifted));
             of_class = simd.mul_add_e_f32s(shifted, *target, of_class);
@@ -84,7 +85,7 @@ impl<S: Simd> Tile<S> {
     #[inline(always)]
     fn squared_error(&self, simd: S, outputs: &[S::f32s]) -> S::f32s {
         let mut sum = simd.splat_f32s(0.0);
-        for (output, target) in outputs.iter().zip(&self.targets) {
+        for (output, target) in outputs.iter().zip(&*self.targets) {
             let error = simd.sub_f32s(*output, *target);
             sum = simd.mul_add_e_f32s(error, error, sum);
         }
