@@ -51,6 +51,9 @@ enum LabCommand {
         /// Use the sparse method. This adds a billion to the seeds.
         #[arg(long)]
         sparse: bool,
+        /// Use SPSA. This adds half a billion to the seeds.
+        #[arg(long, conflicts_with = "sparse")]
+        spsa: bool,
     },
     /// Train on random tables in random networks, with the defaults, and compare with training in one place. Exits with 1 if
     /// a run ends more than 5 points below that, or more than one in twenty ends more than 2 below.
@@ -123,7 +126,8 @@ fn run(command: LabCommand) -> Result<bool> {
             println!("{}", serde_json::to_string(&tally)?);
             Ok(tally.mismatches == 0)
         }
-        LabCommand::Soak { from, seeds, only, sparse } => {
+        LabCommand::Soak { from, seeds, only, sparse, spsa } => {
+            let from = from.saturating_add(if spsa { soak::SPSA_SEEDS } else { 0 });
             let from = from.saturating_add(if sparse { soak::SPARSE_SEEDS } else { 0 });
             let fails = |seed: &u64| {
                 let trouble = only.unwrap_or_else(|| soak::Trouble::for_seed(*seed));

@@ -13,6 +13,9 @@ use crate::run::manifest::Manifest;
 /// The state of a run holds the outcomes of at least this number of heights.
 pub(super) const REMEMBERED_MIN: u64 = 32;
 
+/// The usual [`Shape::history_patience`].
+pub(super) const HISTORY_PATIENCE: u32 = 3;
+
 /// Assumed speed of a link, in bytes per second: 100 Mbit/s.
 pub(super) const LINK_BYTES_PER_S: f64 = 12.5e6;
 
@@ -81,6 +84,8 @@ pub(super) struct Shape {
     pub(super) waits_for_decisions: bool,
     /// A node with up to this number of neighbors may ask for news directly from their authors.
     pub(super) direct_neighbors_max: usize,
+    /// A node fetches a height as history once a neighbor has been ahead in this number of exchanges.
+    pub(super) history_patience: u32,
 }
 
 /// The manifest of a run, and what the signatures in it name.

@@ -8,7 +8,8 @@
 //! - [`byzantine`] adds the tolerated number of faulty nodes, each with one of [`FAULTS`].
 //! - `votes` has what people do with their machines: evenings, friends, backups and copies.
 //!
-//! Seeds from [`SPARSE_SEEDS`] on have the sparse method. Errors name the seed, so that a failing seed can be run again alone.
+//! Seeds from [`SPSA_SEEDS`] on have SPSA, and those from [`SPARSE_SEEDS`] on the sparse method.
+//! Errors name the seed, so that a failing seed can be run again alone.
 
 use std::collections::BTreeSet;
 
@@ -18,8 +19,8 @@ use rumormill::base::sample::KeyedRng;
 use rumormill::base::time::Time;
 use rumormill::fault::FaultKind;
 use rumormill::fault::wire::ProtocolAttack;
-use rumormill::protocol::Config;
-use rumormill::run::manifest::{DataMode, Manifest, Subspace};
+use rumormill::protocol::{Config, GradientClock};
+use rumormill::run::manifest::{DataMode, Manifest, MethodKind, Spsa, Subspace};
 use rumormill::sparse::fit::Fit;
 use rumormill::sparse::settings::Sparse;
 use rumormill::subspace::projected_gradient::Gradient;
@@ -53,6 +54,9 @@ pub const FAULTS: [FaultKind; 16] = [
 /// Faults that change the pieces of large records.
 const PIECE_FAULTS: [FaultKind; 3] =
     [FaultKind::LostPiece, FaultKind::LatePiece, FaultKind::FalsePiece];
+
+/// The first seed of SPSA.
+pub const SPSA_SEEDS: u64 = 500_000_000;
 
 /// The first seed of the sparse method.
 pub const SPARSE_SEEDS: u64 = 1_000_000_000;
@@ -370,6 +374,17 @@ fn some_graph(n: usize, rng: &mut KeyedRng) -> Vec<(usize, usize)> {
     edges.into_iter().collect()
 }
 
+/// The same run with SPSA. In a third of the runs, its probes are fixed.
+fn with_spsa(mut manifest: Manifest, rng: &mut KeyedRng) -> Manifest {
+    manifest.method = MethodKind::Spsa;
+    manifest.subspace.local_steps = 1;
+    manifest.subspace.local_steps_max = 1;
+    manifest.subspace.slots_per_round *= 1 + rng.index(4);
+    let probes = 1 + rng.index(manifest.subspace.slots_per_round) as u16;
+    manifest.spsa = Some(Spsa { probes, rows: 1 + rng.index(32), fixed: rng.index(3) == 0 });
+    manifest
+}
+
 fn network(
     n: usize,
     manifest: Manifest,
@@ -384,10 +399,16 @@ fn network(
         linger: Time::from_millis(120_000),
         ..Config::default()
     };
-    let configs = (0..n).map(config).collect();
+    let mut configs = Vec::from_iter((0..n).map(config));
     let mut trainer = Bookkeeper::new(n);
-    let manifest = if seed < SPARSE_SEEDS {
+    let manifest = if seed < SPSA_SEEDS {
         manifest
+    } else if seed < SPARSE_SEEDS {
+        for config in &mut configs {
+            config.gradient = Gradient::Probe;
+            config.clock = GradientClock::of(MethodKind::Spsa);
+        }
+        with_spsa(manifest, rng)
     } else {
         // Records have one piece to five.
         trainer.tensors = vec![u64::from(100 + rng.index(40_000)), 7];
@@ -478,6 +499,13 @@ mod tests {
     #[ignore = "longer: takes a few seconds"]
     fn with_the_sparse_method_honest_nodes_end_identical_after_each_kind_of_trouble() {
         let run = |seed| Trouble::for_seed(SPARSE_SEEDS + seed).run(SPARSE_SEEDS + seed);
+        assert_eq!(problems(90, run), Vec::<String>::new());
+    }
+
+    #[test]
+    #[ignore = "longer: takes a few seconds"]
+    fn with_spsa_honest_nodes_end_identical_after_each_kind_of_trouble() {
+        let run = |seed| Trouble::for_seed(SPSA_SEEDS + seed).run(SPSA_SEEDS + seed);
         assert_eq!(problems(90, run), Vec::<String>::new());
     }
 

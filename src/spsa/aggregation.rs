@@ -159,3 +159,73 @@ fn spare_small_members(weights: &mut [f64], round: &RoundRecords, candidates: Ca
         }
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use proptest::prelude::*;
+    use proptest::test_runner::RngSeed;
+
+    use super::*;
+    use crate::aggregation::Rule;
+    use crate::base::id::Round;
+    use crate::run::manifest::Subspace;
+    use crate::spsa::deal::Table;
+
+    fn manifest(selection: Rule) -> Manifest {
+        Manifest::template_with(Subspace {
+            slots_per_round: 64,
+            redundancy: 3,
+            selection,
+            ..Subspace::default()
+        })
+    }
+
+    fn decoded(manifest: &Manifest, exponent: i32, records: &[Vec<u8>]) -> Values {
+        let bytes = Vec::from_iter((0..).map(Origin).zip(records.iter().map(Vec::as_slice)));
+        let active = Vec::from_iter(bytes.iter().map(|(origin, _)| *origin));
+        let table = Table::new(manifest, active.len(), 48);
+        let deal = Deal::new(table, &manifest.draws(), Round(0), active.len(), &active);
+        Values::new(manifest, deal, exponent, &bytes)
+    }
+
+    #[test]
+    fn no_record_is_louder_than_the_median_one() {
+        let records = [(0.5, 48), (1.0, 48), (-8.0, 48), (8.0, 2)]
+            .map(|(value, len)| vec![lb8::encode(value, 0); len]);
+        let values = decoded(&manifest(Rule::Mean), 0, &records);
+        let first = Vec::from_iter(values.records.iter().map(|(_, values)| values[0]));
+        assert_eq!(first[..2], [0.5, 1.0]);
+        assert!((-1.0..-0.9).contains(&first[2]) && (2.8..3.1).contains(&first[3]), "{first:?}");
+    }
+
+    proptest! {
+        #![proptest_config(ProptestConfig {
+            rng_seed: RngSeed::Fixed(1),
+            failure_persistence: None,
+            ..ProptestConfig::default()
+        })]
+
+        #[test]
+        fn any_bytes_give_an_update_of_bounded_length(
+            records in prop::collection::vec(
+                prop_oneof![
+                    prop::collection::vec(any::<u8>(), 0..49),
+                    prop::sample::select(&[0, lb8::ABSTAIN, 127, 255][..]).prop_map(|byte| vec![byte; 48]),
+                ],
+                1..9,
+            ),
+            exponent in -60..=60,
+        ) {
+            for manifest in Rule::all().map(manifest) {
+                let values = decoded(&manifest, exponent, &records);
+                let origins = records.len();
+                let faulty = manifest.faulty_of(origins);
+                let candidates = Candidates { origins, faulty, excluded: &[], reputation: &[] };
+                let choice = choose(&manifest, &[&values.sums()], candidates);
+                let update = values.update(&manifest, choice, faulty, 1.0);
+                prop_assert!(update.weights.iter().chain(&update.trust).all(|value| value.is_finite()));
+                prop_assert!(update.length(1).1 <= CLIP * CLIP);
+            }
+        }
+    }
+}

@@ -76,7 +76,7 @@ impl RoundSize {
 
     /// The size for a member whose probes take `probe_s` seconds on [`Spsa::rows`] rows. Its links
     /// have these times while records have the `present` number of probes.
-    pub(crate) fn proposed(probe_s: f64, links: LinkTimes, present: usize) -> RoundSize {
+    pub fn proposed(probe_s: f64, links: LinkTimes, present: usize) -> RoundSize {
         let present = present as f64;
         let queue_s = (links.mean_s - links.shortest_s).max(f64::MIN_POSITIVE);
         let by_links = (present * QUEUE_S / queue_s).max(LINK_PROBES_MIN);

@@ -4,6 +4,7 @@
 mod own_rows;
 mod simulated;
 mod sparse;
+mod spsa;
 mod subspace;
 
 pub(crate) use simulated::simulate;

@@ -1,20 +1,7 @@
-//! Projected gradients, by SPSA or by backward passes. On the built-in digits, chance is 0.1.
+//! The subspace method. On the built-in digits, chance is 0.1.
 
 use super::simulate;
 use crate::support::{Home, clusters, csv, libsvm, write_board, write_houses, write_idx_folder};
-
-#[test]
-#[ignore = "longer: takes a few seconds"]
-fn spsa_on_a_ring_from_a_petgraph_file_withstands_liars_only_with_its_defenses() {
-    let home = Home::new();
-    home.run("topology generate ring --nodes 7 --out ring.json", 0);
-    let flags = "--method spsa --topology ring.json --model softmax --batch 64 --rounds 120 \
-                 --faulty 2:scaled-sign-flip";
-    let defended = simulate(&home, flags);
-    let open = simulate(&home, &format!("{flags} --selection mean --audits 0"));
-    assert!(defended.accuracy > 0.6, "{defended:?}");
-    assert!(open.accuracy < defended.accuracy - 0.2, "{defended:?} {open:?}");
-}
 
 #[test]
 #[ignore = "longer: takes a few seconds"]

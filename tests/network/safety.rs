@@ -4,6 +4,11 @@ use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
 use std::process::Command;
 
+use rumormill::run::manifest::Manifest;
+use rumormill_node::LocalPlan;
+use rumormill_node::config::run_file::RunFile;
+use rumormill_node::study::simulated::id;
+
 use crate::network::daemon::{LONG, PACED, address, all_identical, certified, init, node, start};
 use crate::support::{
     Home, Running, assert_real_bytes, clusters, csv, folder, number, run, text, usually,
@@ -36,10 +41,38 @@ fn spsa_on_a_ring_from_a_petgraph_file_gives_liars_little_weight() {
         summary["agreement"]["identical"] == true && summary["passes"]["backward"] == 0,
         "{summary}"
     );
-    usually(summary["accuracy"]["min"].as_f64() > Some(0.6));
+    usually(summary["accuracy"]["min"].as_f64() > Some(0.94));
+    usually(number(&summary["wire"]["transport_bytes_per_gradient"]) <= 1.5);
     let attackers = summary["faulty"].as_array().unwrap();
     assert_eq!(attackers.len(), 2, "{summary}");
     usually(attackers.iter().all(|attacker| number(&attacker["selected_fraction"]) < 0.3));
+}
+
+#[test]
+fn init_makes_the_same_run_of_spsa_as_local_except_for_its_audits() {
+    let home = Home::empty();
+    let flags = "--method spsa --model mlp:8";
+    let said = home.run(&format!("init {flags} --members 4"), 0).stderr;
+    assert!(said.contains("audit each other") && !said.contains("backward"), "{said}");
+    let mut made = RunFile::read(&home.path("run.toml")).unwrap().run;
+    assert!(std::mem::take(&mut made.subspace.audit_permille) > 0 && made.spsa.is_some());
+    let words = Vec::from_iter(format!("{flags} --nodes 4").split(' ').map(String::from));
+    let local = LocalPlan::from_flags(&words, id, &[]).unwrap().prepared.manifest;
+    let Manifest { founders, key, early_s, baseline, .. } = made.clone();
+    assert_eq!(made, Manifest { founders, key, early_s, baseline, ..local });
+}
+
+#[test]
+fn spsa_says_if_backward_passes_choose_its_model_and_refuses_impossible_probes() {
+    let home = Home::new();
+    let said = home.run("init --method spsa --data clean.csv", 0).stderr;
+    assert!(said.contains("trials with backward passes choose the model"), "{said}");
+    for (flags, remedy) in [("", "add --method spsa"), (" --method spsa", "use at most that many")]
+    {
+        let line = format!("local --data clean.csv --model softmax --probes 5000{flags}");
+        let said = home.run(&line, 2).stderr;
+        assert!(said.contains(remedy), "{said}");
+    }
 }
 
 #[test]

@@ -66,7 +66,11 @@ pub fn statement(run: &Prepared, limits: Limits) -> String {
         if manifest.sparse.is_some() { members as f64 / (members.max(2) - 1) as f64 } else { 4.0 };
     let written =
         copies * records + (model + WRITTEN_BESIDES) / f64::from(manifest.rounds_per_height);
-    let (sent, work_s) = (records + SENT_BESIDES, steps * round_s(&run.spec, run.measuring_s, 1));
+    let sent = records + SENT_BESIDES;
+    let work_s = match run.spsa_cost(members) {
+        Some(cost) if run.spec.is_built_in() => cost.work_s,
+        _ => steps * round_s(&run.spec, run.measuring_s, 1),
+    };
     let rested_s = limits.written_per_day.map_or(0.0, |limit| written / limit * DAY_S);
     let pace_s = work_s.max(rested_s).max(limits.sent_per_s.map_or(0.0, |limit| sent / limit));
     let whole_s = (manifest.rounds_total() as f64 * pace_s)

@@ -1,6 +1,6 @@
 //! The model and the length of a run, where the user names none. `experiments/results/tables` has what they reach.
 
-use std::sync::Arc;
+use std::sync::{Arc, Once};
 
 use anyhow::{Result, bail};
 use rumormill::data::schema::Schema;
@@ -8,7 +8,7 @@ use rumormill::data::shard::Shards;
 use rumormill::data::source::DIGITS;
 use rumormill::data::{Dataset, Features};
 use rumormill::model::cross_validation::{Clipping, SMALL_TABLE, choose, choose_for};
-use rumormill::model::direction::PAGE_SLOTS;
+use rumormill::model::direction::{PAGE_SLOTS, different_slots};
 use rumormill::model::objective::ModelSpec;
 use rumormill::model::objective::language::{Head, LanguageTask};
 use rumormill::run::manifest::MethodKind;
@@ -22,6 +22,9 @@ use crate::config::run_args::RunArgs;
 /// Language models with more bytes get adapters of this rank. All their parameters would need hours.
 const ADAPTED_BYTES: u64 = 16_000_000;
 const ADAPTER_RANK: u16 = 2;
+
+/// A study makes many runs, and says only once how their models are chosen.
+static TRIALS_NOTE: Once = Once::new();
 
 /// The model of a run, and the score that its trial has reached, if there was one. `named` is what the flags say.
 pub(super) fn model(
@@ -49,6 +52,11 @@ pub(super) fn model(
         _ if is_chosen(args) && !matches!(dataset.train.features, Features::Text(_)) => {
             let clipping =
                 if choice == GradientChoice::Probe { Clipping::Always } else { Clipping::ByTrial };
+            if args.is_spsa() {
+                TRIALS_NOTE.call_once(|| {
+                    say!("trials with backward passes choose the model; the run itself has none, and --model skips the trials");
+                });
+            }
             match schema {
                 Some(schema) => {
                     (choose_for(dataset, schema.rows as usize, clipping, args.seed()), None)
@@ -138,6 +146,20 @@ const ENDLESS: u64 = 1 << 32;
 /// With fewer validation rows, their loss is mostly chance.
 const VALIDATION_ROWS_MIN: usize = 16;
 
+/// With SPSA, each gradient costs a round of gossip. So the classes of a small table get only this
+/// number of rounds, or fewer if these have that many directions together.
+const SMALL_TABLE_ROUNDS: u64 = 360;
+const SMALL_TABLE_DIRECTIONS: u64 = 240 * PAGE_SLOTS as u64;
+
+/// Whether those limits apply. A regression, and members with unlike rows, still gain in later rounds.
+fn is_quick_spsa(args: &RunArgs, spec: &ModelSpec) -> bool {
+    args.is_spsa()
+        && args.seconds.is_none()
+        && args.probes.is_none()
+        && matches!(spec, ModelSpec::Mlp { .. })
+        && matches!(args.shards, Shards::Public | Shards::Iid)
+}
+
 impl Length {
     /// The length of a run whose members have this number of `rows` together. See [`super::method::for_sites`].
     pub(super) fn new(
@@ -201,6 +223,10 @@ impl Length {
             && (!is_small || is_chosen(args) || validation_rows == 0 && args.from.is_some());
         let gradients = match () {
             () if args.seconds.is_some() && (validation_rows > 0 || has_reward) => ENDLESS,
+            () if is_deep && is_small && is_quick_spsa(args, spec) => {
+                let slots = u64::from(different_slots(task.base.layout().dim()));
+                (SMALL_TABLE_DIRECTIONS / slots).min(SMALL_TABLE_ROUNDS)
+            }
             () if is_deep && !is_small && args.inputs.data != DIGITS => DEEP_GRADIENTS,
             () if is_deep || (spec.has_hidden_layers() && validation_rows > 0) => GRADIENTS,
             () => (EPOCHS * rows as u64 / u64::from(batch.max(1)))

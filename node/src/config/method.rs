@@ -204,6 +204,9 @@ pub(crate) fn statement(manifest: &Manifest) -> String {
             "members call the function in mirrored pairs, and send one byte per pair{calls}"
         );
     }
+    if let Some(statement) = super::spsa::statement(manifest) {
+        return statement;
+    }
     let Some(sparse) = &manifest.sparse else {
         return format!("method {}: members send one byte per projected gradient", manifest.method);
     };

@@ -28,7 +28,8 @@ pub mod run_file;
 #[cfg(feature = "language")]
 pub mod scorer;
 pub(crate) mod script;
-pub(crate) mod spsa;
+mod spsa;
+pub(crate) mod spsa_cost;
 pub mod task;
 pub mod ticket;
 pub(crate) mod topology;

@@ -43,6 +43,9 @@ const START_AND_END_S: f64 = 0.3;
 /// The work that is under way when the time is up takes as long as this number of gradients. Measured with `cnn` and MiniLM.
 const LAST_GRADIENTS: f64 = 4.0;
 
+/// A single timing that is shorter than this, in seconds, is too noisy for an announcement.
+const RETIMED_S: f64 = 0.1;
+
 impl RunArgs {
     /// Makes a run for these founders. `nodes` of its nodes share this machine, and measure by `choice`. Of them, `processes`
     /// have a process of their own. These load data and model again, which a time limit must include.
@@ -116,6 +119,9 @@ impl RunArgs {
                 self.plan_spsa(&mut run)?;
             }
             self.calibrate(&mut run, &length, nodes, choice)?;
+            if run.manifest.spsa.is_some() && run.measuring_s < RETIMED_S {
+                run.time_gradient(Gradient::Probe)?;
+            }
         }
         let gradient_s = round_s(&run.spec, run.measuring_s, nodes);
         if let Some(limit_s) = defaults::time_limit_s(self, &run.spec, gradient_s) {
@@ -188,7 +194,12 @@ impl RunArgs {
         run.manifest.subspace.scale_exponent =
             exponent.unwrap_or(run.manifest.subspace.scale_exponent);
         // The guard does not go below the first learning rate, and the noise of such long steps would drown a smaller first layer.
-        let halvings = if self.step == StepChoice::Auto { run.manifest.base_halvings } else { 0 };
+        // The many probes of SPSA have less noise.
+        let halvings = if self.step == StepChoice::Auto && !self.is_spsa() {
+            run.manifest.base_halvings
+        } else {
+            0
+        };
         let step = step / f64::from(1 << halvings);
         run.manifest.step_24 = ((step * f64::from(1 << 24)).round() as u32).max(1);
         Ok(())

@@ -79,7 +79,8 @@ pub struct Participation {
     /// Exchanges per second on an average edge; 0: adapted to the speed of the measurements
     #[arg(long = "edge-rate", value_name = "RATE")]
     pub edge_rate_per_s: f64,
-    /// Mean rate of the Poisson clock for gradients, per second. An event is a whole round, with all its local steps. With the sparse
+    /// Mean rate of the Poisson clock for gradients, per second. An event is a whole round, with all its probes or local steps,
+    /// but only a quarter of one at a node that probes in the subspace method. With the sparse
     /// method, it limits the steps per second. 0: as fast as the node computes
     #[arg(long = "gradient-rate", value_name = "RATE")]
     pub gradient_rate_per_s: f64,

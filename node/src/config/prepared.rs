@@ -16,6 +16,7 @@ use rumormill::sparse::update::SENDERS_MAX;
 
 use crate::config::busy::busy;
 use crate::config::inputs::Inputs;
+use crate::config::spsa_cost::SpsaCost;
 use crate::config::task::TrainingTask;
 
 /// A run that is ready to start.
@@ -102,7 +103,19 @@ impl Prepared {
             return self.measuring_s * own.evaluations as f64 / f64::from(2 * own.pairs);
         }
         let gradients = self.manifest.rounds_total() * u64::from(self.manifest.local_steps());
-        gradients as f64 * round_s(&self.spec, self.measuring_s, nodes)
+        let gradient_s = match self.spsa_cost(nodes) {
+            // A built-in model's short rounds keep at most two cores per node busy.
+            Some(cost) if self.spec.is_built_in() => {
+                cost.work_s * (nodes as f64 / cores() as f64).max(0.5)
+            }
+            _ => round_s(&self.spec, self.measuring_s, nodes),
+        };
+        gradients as f64 * gradient_s
+    }
+
+    /// What SPSA costs each of this many nodes, which share this machine.
+    pub(crate) fn spsa_cost(&self, nodes: usize) -> Option<SpsaCost> {
+        SpsaCost::new(&self.manifest, nodes, self.measuring_s, cores() as f64 / nodes as f64)
     }
 
     /// About how long the run takes, within its time limit.
@@ -167,6 +180,9 @@ impl Prepared {
                 * sparse.record_len(*sparse.group_log2s(senders).start()))
                 as f64;
         }
+        if let Some(cost) = self.spsa_cost(members) {
+            return cost.sent;
+        }
         let times = usize::from(self.manifest.subspace.redundancy).min(members);
         let slots = self.manifest.subspace.slots_per_round as usize;
         let grads = times * if only_probes { slots.min(members * PROBES) } else { slots };
@@ -182,6 +198,12 @@ impl Prepared {
     fn node_memory(&self, members: usize) -> usize {
         let (base, batch) = (&self.task.base, self.manifest.batch as usize);
         let pass = self.task.objective().map_or(0, |objective| objective.grads_memory(batch));
+        if self.spec.is_built_in()
+            && let Some(cost) = self.spsa_cost(members)
+        {
+            // Two models, and the weights and the perturbation of batched probes, each with a copy.
+            return 24 * base.layout().dim() + cost.memory + NODE_MEMORY;
+        }
         let (parameter, records) = match &self.manifest.sparse {
             // The agreed model, the weights, the residual and AdamW's moments take 20 bytes. The others are copies, as measured.
             Some(sparse) => {

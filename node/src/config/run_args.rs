@@ -84,7 +84,7 @@ pub struct RunArgs {
     /// parameters are trained
     #[arg(long, value_name = "PERCENT")]
     pub decay_from: Option<f64>,
-    /// Rows of a member's minibatch in a round; probes use a quarter of them [default: 256; 64 for programs and vector algorithms; for
+    /// Rows of a member's minibatch in a round; probes use a quarter of them, and with --method spsa up to all on slow links [default: 256; 64 for programs and vector algorithms; for
     /// language models 16, and 64 with --rounds]
     #[arg(long)]
     pub batch: Option<u32>,
@@ -100,7 +100,7 @@ pub struct RunArgs {
     /// [default: 1; 3 with every aggregation rule except mean; 4 for language models with up to 65536 trained parameters]
     #[arg(long)]
     pub redundancy: Option<u16>,
-    /// Rounds per height. The voters certify whole heights [default: 2; with one step per round 8, with audits 4, with
+    /// Rounds per height. The voters certify whole heights [default: 2; with one step per round 8, with audits in the subspace method 4, with
     /// more than 32 founders twice as many]
     #[arg(long, value_name = "ROUNDS")]
     pub rounds_per_height: Option<u32>,

@@ -1,7 +1,8 @@
-//! A new run of SPSA: the size of its first rounds, and what it costs.
+//! A new run of SPSA: the size of its first rounds, and what the user is told of them.
 
 use anyhow::Result;
-use rumormill::spsa::size;
+use rumormill::run::manifest::Manifest;
+use rumormill::spsa::size::{self, RoundPlan};
 
 use crate::config::prepared::Prepared;
 use crate::config::run_args::RunArgs;
@@ -25,4 +26,22 @@ impl RunArgs {
         run.manifest.spsa = Some(size::settings(&run.manifest, row_s, self.probes));
         Ok(())
     }
+}
+
+/// Says what the members of a run do, if it has the settings of SPSA.
+pub(super) fn statement(manifest: &Manifest) -> Option<String> {
+    let plan = RoundPlan::new(manifest, manifest.founders.count(), None)?;
+    let mut text = format!(
+        "method spsa: each member makes {} probes of {} rows per round, and sends one byte for each",
+        plan.table.probes(),
+        plan.rows
+    );
+    if !manifest.spsa?.fixed {
+        text += "; later rounds follow the members' speed and links";
+    }
+    if manifest.subspace.audit_permille > 0 {
+        text +=
+            "; four or more members also audit each other, unless the run is made with --audits 0";
+    }
+    Some(text)
 }

@@ -32,7 +32,7 @@ pub struct Update {
 /// Values beyond the range of `i64` saturate; NaN is zero.
 #[inline]
 pub fn coefficient(value: f64) -> i64 {
-    kernel::round(value * pow2_f64(-COEFFICIENT_LOG2))
+    kernel::round(value * const { pow2_f64(-COEFFICIENT_LOG2) })
 }
 
 /// The integers of these values times a factor, as [`coefficient`] gives them.

@@ -22,7 +22,8 @@ impl Neighbors {
         let own_height = deciding.certified();
         let Some(link) = self.all.get_mut(&peer).filter(|_| deciding.is_started()) else { return };
         let theirs = link.certified();
-        let is_ahead = theirs > own_height && link.is_ahead_for_long(own_height);
+        let is_ahead = theirs > own_height
+            && link.is_ahead_for_long(own_height, run.rules.shape.history_patience);
         if !is_ahead || link.difference().is_some() || deciding.sync.is_fetching() {
             return;
         }

@@ -357,9 +357,9 @@ impl Link {
 
     /// Whether the neighbor has been ahead of `mine` certified heights for some exchanges. Then ballots alone will not
     /// help.
-    pub(super) fn is_ahead_for_long(&self, own_height: u64) -> bool {
+    pub(super) fn is_ahead_for_long(&self, own_height: u64, exchanges: u32) -> bool {
         self.history.certified > own_height + 1
-            || (self.history.ahead.0 == own_height && self.history.ahead.1 >= 3)
+            || (self.history.ahead.0 == own_height && self.history.ahead.1 >= exchanges)
     }
 
     /// Notes that a request is sent. Returns `false` while another one is unanswered.

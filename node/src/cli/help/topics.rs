@@ -202,7 +202,10 @@ pub(super) const FLAG_GROUPS: [(&str, &str); 11] = [
     ("Limits", "timeout up-limit traffic-per-month writes-per-day"),
     ("Storage and recovery", "data-dir stay retain-heights sync catch-up alone repair rejoin"),
     ("Black boxes", "minimize sigma evaluations workers call-timeout"),
-    ("Subspace method", "gradient slots-per-round redundancy rounds-per-height staleness"),
+    (
+        "SPSA and subspace method",
+        "gradient probes slots-per-round redundancy rounds-per-height staleness",
+    ),
     (
         "Pretrained language models",
         "weights lora train head template labels tokens token-budget reward samples answer-tokens device",

@@ -64,7 +64,8 @@ pub(crate) struct LocalArgs {
     /// the default is 2 nodes]
     #[arg(long, conflicts_with = "script")]
     pub gradient: Option<LocalGradient>,
-    /// Mean rate of each node's Poisson clock for gradients, per second. An event is a whole round, with all its local steps. With the
+    /// Mean rate of each node's Poisson clock for gradients, per second. An event is a whole round, with all its probes or local steps,
+    /// but only a quarter of one at a node that probes in the subspace method. With the
     /// sparse method, it limits the steps per second (default: as fast as the nodes compute)
     #[arg(long, value_name = "RATE")]
     pub gradient_rate: Option<f64>,

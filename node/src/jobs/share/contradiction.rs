@@ -188,6 +188,13 @@ fn in_manifest(args: &RunArgs, defaults: &RunArgs, run: &Manifest) -> Option<Dif
         ),
         differs("batch", args.batch, run.batch),
         differs("slots-per-round", args.slots_per_round, run.subspace.slots_per_round),
+        differs(
+            "probes",
+            args.probes.map(|probes| probes.to_string()),
+            run.spsa
+                .filter(|spsa| spsa.fixed)
+                .map_or("auto".into(), |spsa| spsa.probes.to_string()),
+        ),
         differs("redundancy", args.redundancy, run.subspace.redundancy),
         differs("rounds-per-height", args.rounds_per_height, run.rounds_per_height),
         differs(

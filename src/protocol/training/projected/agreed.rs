@@ -13,7 +13,9 @@ use crate::protocol::agreed::{
     Conclusion, HeightOutcome, HeightSettings, LEARNING_RATE_MAX, LEARNING_RATE_MIN, MethodOutcome,
     MethodSettings,
 };
-use crate::protocol::rules::{LINK_BYTES_PER_S, MethodRules, REMEMBERED_MIN, Rules, Shape};
+use crate::protocol::rules::{
+    HISTORY_PATIENCE, LINK_BYTES_PER_S, MethodRules, REMEMBERED_MIN, Rules, Shape,
+};
 use crate::protocol::run_state::{RunState, Watched};
 use crate::run::credit::Credit;
 use crate::run::guard;
@@ -88,6 +90,11 @@ impl MethodRules for ProjectedRules {
             has_blobs: false,
             has_long_rounds: manifest.has_local_steps(),
             direct_neighbors_max: 0,
+            history_patience: if manifest.spsa.is_some() {
+                spsa::HISTORY_PATIENCE
+            } else {
+                HISTORY_PATIENCE
+            },
             waits_for_decisions: false,
         }
     }

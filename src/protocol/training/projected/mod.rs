@@ -136,7 +136,7 @@ impl ProjectedTraining {
         self.closing.impatient = 0;
         let oldest = deciding.chain.oldest();
         self.own = self.own.split_off(&oldest);
-        self.rounds.forget(&run.rules, oldest);
+        self.rounds.forget(&run.rules, oldest, deciding.certified());
     }
 
     /// Whether this node has nothing to do, although it wants to measure.

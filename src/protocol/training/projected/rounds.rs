@@ -92,7 +92,7 @@ impl Rounds {
     }
 
     /// Drops rounds before this height. The aggregation rule and the end of the run look further back.
-    pub(super) fn forget(&mut self, rules: &Rules, height: u64) {
+    pub(super) fn forget(&mut self, rules: &Rules, height: u64, certified: u64) {
         let (round, window) = (rules.first_round(height), rules.manifest.subspace.window.into());
         self.slot_orders = self.slot_orders.split_off(&round);
         self.applied =
@@ -102,6 +102,9 @@ impl Rounds {
             searches.forget_before(round);
         }
         self.late = self.late.split_off(&round);
+        // SPSA never aggregates a certified round again.
+        let round =
+            if rules.manifest.spsa.is_some() { rules.first_round(certified) } else { round };
         self.values = self.values.split_off(&round.saturating_sub(window));
     }
 

@@ -15,6 +15,10 @@ use crate::spsa::size::{RoundPlan, RoundSize};
 use crate::subspace::job::Assignment;
 use crate::subspace::projected_gradient::Gradient;
 
+/// Exchanges are so frequent that the last votes often take several. History would then bring all
+/// records of the height a second time.
+pub(super) const HISTORY_PATIENCE: u32 = 12;
+
 /// Who probes which slots in a round of the height with these settings.
 pub(super) fn deal(run: &Run, settings: &HeightSettings, plan: RoundPlan, round: u64) -> Deal {
     let draws = run.rules.manifest.draws();

@@ -11,7 +11,7 @@ use crate::consensus::blob::{Blob, BlobId};
 use crate::consensus::ledger::{Ledger, SegmentLimits};
 use crate::consensus::roster::ROSTER_LEN_MAX;
 use crate::protocol::agreed::{HeightOutcome, HeightSettings, MethodOutcome, MethodSettings};
-use crate::protocol::rules::{LINK_BYTES_PER_S, MethodRules, Rules, Shape};
+use crate::protocol::rules::{HISTORY_PATIENCE, LINK_BYTES_PER_S, MethodRules, Rules, Shape};
 use crate::protocol::run_state::RunState;
 use crate::run::attendance::{Attendance, MemberAttendance};
 use crate::run::guard;
@@ -46,6 +46,7 @@ impl MethodRules for SparseRules {
             has_long_rounds: true,
             waits_for_decisions: true,
             direct_neighbors_max: fit.direct_neighbors_max.into(),
+            history_patience: HISTORY_PATIENCE,
         }
     }
 

@@ -3,8 +3,8 @@
 use pulp::{Simd, WithSimd};
 
 use super::super::TableModel;
-use super::first_layer::{Changes, Spans};
 use super::aligned::Aligned;
+use super::first_layer::{Changes, Spans};
 use super::lanes::{self, WIDEST};
 use super::tile::Tile;
 

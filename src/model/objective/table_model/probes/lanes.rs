@@ -70,7 +70,9 @@ pub(super) fn product<S: Simd>(
     while done < outputs.len() {
         done += match outputs.len() - done {
             // Only AVX-512 has the registers for so many.
-            16.. if S::F32_LANES == WIDEST => columns::<S, 16>(simd, inputs, stride, weights, done, outputs),
+            16.. if S::F32_LANES == WIDEST => {
+                columns::<S, 16>(simd, inputs, stride, weights, done, outputs)
+            }
             10 => columns::<S, 10>(simd, inputs, stride, weights, done, outputs),
             8.. => columns::<S, 8>(simd, inputs, stride, weights, done, outputs),
             4.. => columns::<S, 4>(simd, inputs, stride, weights, done, outputs),
@@ -108,7 +110,12 @@ fn columns<S: Simd, const N: usize>(
 }
 
 #[inline(always)]
-fn add_scaled<S: Simd, const N: usize>(simd: S, sums: &mut [S::f32s; N], input: S::f32s, weights: &[f32; N]) {
+fn add_scaled<S: Simd, const N: usize>(
+    simd: S,
+    sums: &mut [S::f32s; N],
+    input: S::f32s,
+    weights: &[f32; N],
+) {
     for (sum, weight) in sums.iter_mut().zip(weights) {
         *sum = simd.mul_add_e_f32s(input, simd.splat_f32s(*weight), *sum);
     }

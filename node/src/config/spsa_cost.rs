@@ -1,0 +1,87 @@
+//! What a round of SPSA costs a node. The factors are fitted to runs of 2 to 64 members, and
+//! `experiments/results/spsa` compares the announcements with the truth.
+
+use std::hint::black_box;
+use std::sync::LazyLock;
+use std::time::Instant;
+
+use rumormill::base::keys::Keys;
+use rumormill::model::direction::PAGE_SLOTS;
+use rumormill::run::manifest::Manifest;
+use rumormill::spsa::size::{LinkTimes, RoundPlan, RoundSize};
+
+/// The seconds in which this machine checks a signature. It is the unit of the protocol's work.
+static SIGNATURE_S: LazyLock<f64> = LazyLock::new(|| {
+    let keys = Keys::from_seed(&[1; 32]);
+    let signature = keys.sign(&[0; 32]);
+    let time_s = |_| {
+        let began = Instant::now();
+        black_box(keys.scheme().verify(&keys.id(), &[0; 32], &signature));
+        began.elapsed().as_secs_f64()
+    };
+    (0..32).map(time_s).fold(f64::INFINITY, f64::min)
+});
+
+/// A node's work in a round, in that unit: for its exchanges, for each member, and for each byte.
+const EXCHANGES_WORK: f64 = 12.0;
+const MEMBER_WORK: f64 = 5.0;
+const BYTE_WORK: f64 = 0.002;
+
+/// Probes take this much longer beside other work than at their best.
+const PROBING_FACTOR: f64 = 1.3;
+
+/// The bytes that come with a record: its signature, the lists that name it, and its member's votes.
+const RECORD_OVERHEAD: f64 = 100.0;
+
+/// On a ring, a few records arrive from both sides.
+const RING_COPIES: f64 = 1.1;
+
+/// The heights whose updates a node keeps besides those that it may take back, and the heights whose
+/// records it keeps, with their copies.
+const UPDATE_HEIGHTS: u64 = 18;
+const RECORD_HEIGHTS: u64 = 80;
+
+/// The bytes of memory for a slot of an update, and for all that MoNNA keeps of a pair of members.
+const SLOT_MEMORY: usize = 11;
+const PAIR_MEMORY: usize = 1 << 10;
+
+/// The cost of a run at one of its members.
+pub(crate) struct SpsaCost {
+    /// The seconds of one core per round.
+    pub(crate) work_s: f64,
+    /// The bytes that it sends per round, on a ring.
+    pub(crate) sent: f64,
+    /// The bytes of memory for records and updates.
+    pub(crate) memory: usize,
+}
+
+impl SpsaCost {
+    /// A core makes a founder's first record in `first_s` seconds, and each member has this number of
+    /// `cores`. `None` if the run has another method.
+    pub(crate) fn new(
+        manifest: &Manifest,
+        members: usize,
+        first_s: f64,
+        cores: f64,
+    ) -> Option<SpsaCost> {
+        let first = RoundPlan::new(manifest, manifest.founders.count(), None)?.table.probes();
+        let probe_s = first_s / first as f64;
+        // A member takes its best times, in which it shares a core with at most one other.
+        let size = RoundSize::proposed(probe_s / cores.max(0.5), LinkTimes::default(), first);
+        let probes = RoundPlan::new(manifest, members, Some(size))?.table.probes();
+        let bytes = members * probes;
+        let protocol = EXCHANGES_WORK + MEMBER_WORK * members as f64 + BYTE_WORK * bytes as f64;
+        let rounds = |heights: u64| {
+            (heights * u64::from(manifest.rounds_per_height)).min(manifest.rounds) as usize
+        };
+        let update =
+            SLOT_MEMORY * (manifest.subspace.slots_per_round as usize).min(bytes.max(PAGE_SLOTS));
+        Some(SpsaCost {
+            work_s: PROBING_FACTOR * probe_s * probes as f64 + protocol * *SIGNATURE_S,
+            sent: RING_COPIES * (members - 1) as f64 * (probes as f64 + RECORD_OVERHEAD),
+            memory: rounds(UPDATE_HEIGHTS + manifest.revocable()) * update
+                + rounds(RECORD_HEIGHTS) * bytes
+                + PAIR_MEMORY * members * members / 2,
+        })
+    }
+}
