@@ -17,7 +17,7 @@
 //! | `mean` | presence | the mean | |
 //! | `median` | presence | the median | Yin et al. 2018 |
 //! | `trimmed-mean` | presence | the mean without the largest and smallest | Yin et al. 2018 |
-//! | `nna`, `nnm` | having near neighbors | the mean of clipped values | Farhadkhani et al. 2023, Allouah et al. 2023 |
+//! | `nna`, `nnm` | having near neighbors; with SPSA, not being opposed by most | the mean of clipped values | Farhadkhani et al. 2023, Allouah et al. 2023 |
 //! | `krum` | being one of the `n − f` in the densest places | the mean | Blanchard et al. 2017 (multi-Krum) |
 //! | `geometric-median` | one over the distance from it | the weighted mean | Pillutla et al. 2022 |
 //! | `trust` | size and agreement with the others | the mean of clipped values | |
@@ -29,6 +29,7 @@ mod krum;
 mod median;
 mod monna;
 pub(crate) mod nearest;
+mod opposition;
 pub mod quorum;
 mod reputation;
 mod stack;
@@ -41,6 +42,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::base::id::Origin;
 
+pub use opposition::Opposition;
 pub use reputation::Reputation;
 pub use sums::{BlockValues, RoundRecords, RoundValues};
 
@@ -105,6 +107,17 @@ pub struct Momenta<'a> {
     /// How much every origin agreed with the others in certified rounds ([`Reputation::values`]). Empty while there are
     /// none.
     pub reputation: &'a [Option<f64>],
+}
+
+impl Momenta<'_> {
+    /// The number of rounds in which an origin has values. Older ones count less, as in its momentum.
+    fn rounds_of(&self, origin: usize) -> f64 {
+        let has_values = |round: &RoundRecords| round.counts().get(origin).is_some_and(|n| *n > 0);
+        let add = |sum: f64, round: &&RoundRecords| {
+            sum * self.beta * self.beta + f64::from(u8::from(has_values(round)))
+        };
+        self.rounds.iter().fold(0.0, add)
+    }
 }
 
 /// Which origins count in the round that is being closed.

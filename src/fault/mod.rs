@@ -1,6 +1,7 @@
 //! Faults that are injected on purpose. The simulator and the daemon use the same names for them.
 //!
 //! - [`value`] computes the false values that a faulty node sends instead of its measurements.
+//! - `adaptive` has the lies that are made against the defense.
 //! - [`value_attack`] measures what such a lie needs to know, and `sparse_attack` makes false records of the sparse method.
 //! - [`wire`] rewrites the frames of a node that breaks the protocol.
 //!
@@ -8,6 +9,7 @@
 //! the trainer, or between the protocol and the links. Faults that need their own sockets ([`FaultKind::SlowReader`],
 //! [`FaultKind::ConnectionFlood`], [`FaultKind::Sybil`]) are implemented in the daemon.
 
+mod adaptive;
 mod sparse_attack;
 pub mod value;
 pub mod value_attack;
@@ -49,6 +51,18 @@ pub enum FaultKind {
     Stale,
     /// The node is honest at first. Then its value turns slowly into its own value with the opposite sign.
     Drift,
+    /// The node copies the noise of most honest nodes, and subtracts `factor` times the gradient of the others.
+    Clique,
+    /// Each faulty node reverses the values of one honest node, and adds a part of the others'.
+    Mirror,
+    /// The node sends `factor` · μ, and spends the rest of its length on a steady push towards false labels.
+    Push,
+    /// As `push`, but along a fixed direction. That feigns progress, and so raises the learning rate.
+    Inflate,
+    /// As `push`, but towards weights of zero.
+    Shrink,
+    /// As `push`, but along the noise of the honest nodes, where the loss is most curved.
+    Rattle,
     /// Sparse method: all faulty nodes send the largest parts of the honest mean, reversed, with the usual length.
     Against,
     /// Sparse method: the node reverses large numbers that no honest node has sent.
@@ -109,6 +123,16 @@ impl FaultKind {
     /// Whether the node lies only about values and otherwise follows the protocol.
     pub fn is_value(self) -> bool {
         self <= FaultKind::Sleeper
+    }
+
+    /// Whether the node measures on false labels.
+    pub fn flips_labels(self) -> bool {
+        matches!(self, FaultKind::LabelFlip | FaultKind::Push)
+    }
+
+    /// Whether the node aims at the parameters themselves, which only projected gradients let it do.
+    pub fn needs_directions(self) -> bool {
+        matches!(self, FaultKind::Inflate | FaultKind::Shrink)
     }
 
     /// Whether the fault exists only in runs of the sparse method.
@@ -221,7 +245,7 @@ mod tests {
             assert_eq!(kind.to_string().parse(), Ok(kind));
         }
         assert_eq!(FaultKind::Sybil as usize + 1, FaultKind::all().count());
-        assert_eq!(FaultKind::all().filter(|kind| kind.is_value()).count(), 15);
+        assert_eq!(FaultKind::all().filter(|kind| kind.is_value()).count(), 21);
     }
 
     #[test]

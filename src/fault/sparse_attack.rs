@@ -43,17 +43,20 @@ impl ValueAttack {
         let Some(record) = &mut trained.record else { return };
         let (codec, own) = (member.codec(job), member.residual(job.plan.fragment));
         let honest = if honest.is_empty() { &[own] } else { honest };
-        let values = match (&self.own, self.attacker.lie.kind) {
-            (Some(attack), _) => {
-                let widened = |row: &&[f32]| row.iter().copied().map(f64::from).collect();
-                let forged = attack.forge(&Vec::from_iter(honest.iter().map(widened)), job.round);
-                forged.into_iter().map(|value| value.clamp(-VALUE_MAX, VALUE_MAX) as f32).collect()
-            }
+        let lie = self.attacker.lie;
+        let moment = Moment { round: job.round.0, rounds: self.rounds };
+        let widened = |row: &&[f32]| Vec::from_iter(row.iter().copied().map(f64::from));
+        let rows = || Vec::from_iter(honest.iter().map(widened));
+        let narrowed = |forged: Vec<f64>| {
+            forged.into_iter().map(|value| value.clamp(-VALUE_MAX, VALUE_MAX) as f32).collect()
+        };
+        let values = match (&self.own, lie.kind) {
+            (Some(attack), _) => narrowed(attack.forge(&rows(), job.round)),
+            _ if lie.is_adaptive() => narrowed(lie.adapt(&rows(), &widened(&own), self.faulty)),
             (None, FaultKind::Against | FaultKind::Apart | FaultKind::Borderline) => {
                 self.unnoticed(&codec, honest)
             }
             _ => {
-                let moment = Moment { round: job.round.0, rounds: self.rounds };
                 let known = if self.attacker.lie.needs_crowd() { honest } else { &[] };
                 let tell = |(index, own): (usize, &f32)| {
                     let crowd = HonestValues::new(

@@ -21,7 +21,7 @@ pub struct Lie {
     /// The kind of lie.
     pub kind: FaultKind,
     /// The strength; see [`Lie::new`].
-    factor: f64,
+    pub(super) factor: f64,
     /// The node's index among the faulty nodes. It decides when a sleeper's turn comes.
     pub(super) place: usize,
 }
@@ -86,6 +86,8 @@ impl Lie {
     /// - foe: the multiple of the mean (0.5).
     /// - largest-opposing: the multiple of the usual size (100). It has no effect on bytes, which are always the
     ///   largest.
+    /// - clique, mirror: the multiple of the gradient that is subtracted (1.8, 1).
+    /// - push, inflate, shrink, rattle: the multiple of the honest mean (0.6).
     /// - drift: the fraction of the run after which the drift begins (0.25).
     ///
     /// Kinds that break the protocol send true values.
@@ -95,6 +97,8 @@ impl Lie {
             FaultKind::Foe => 0.5,
             FaultKind::LargestOpposing => 100.0,
             FaultKind::Drift => 0.25,
+            FaultKind::Clique => 1.8,
+            FaultKind::Push | FaultKind::Inflate | FaultKind::Shrink | FaultKind::Rattle => 0.6,
             _ => 1.0,
         };
         Lie { kind, factor: factor.unwrap_or(usual), place: 0 }
@@ -109,6 +113,7 @@ impl Lie {
     pub fn needs_crowd(self) -> bool {
         use FaultKind::*;
         matches!(self.kind, ScaledSignFlip | Random | LargestOpposing | Foe | Alie | Mimic)
+            || self.is_adaptive()
     }
 
     /// The value that is sent instead of `own`. For [`FaultKind::LabelFlip`], `own` is already measured on flipped

@@ -3,11 +3,15 @@
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, PoisonError};
 
+use super::FaultKind;
 use super::value::{Attacker, HonestValues, Moment};
 use crate::base::id::{Round, Slot};
-use crate::learner::Learner;
+use crate::base::sample::KeyedRng;
+use crate::learner::{Learner, Replica};
 use crate::model::objective::Objective;
+use crate::spsa::rating::job::{Probed, RatedRecord, RatingJob};
 use crate::subspace::job::{Assignment, SimulatedMember};
+use crate::subspace::projected_gradient::Gradient;
 
 /// Maximum number of honest minibatches that a Byzantine member measures. Each one costs an assignment. With more of them, the Byzantine member
 /// would be so slow that its lies count for little.
@@ -16,8 +20,22 @@ pub const SIMULATED_MAX: usize = 8;
 /// Maximum number of directions for which a Byzantine member remembers the honest values. Colluding nodes meet at the same directions.
 const REMEMBERED_MAX: usize = 1 << 14;
 
+/// The number of rounds whose honest values liars remember, with SPSA.
+const REMEMBERED_ROUNDS: usize = 4;
+
+/// A liar rates this number of honest members well. Its objections to the others need them as a measure.
+const SPARED: usize = 2;
+
 /// What the faulty nodes of one process have measured together.
-pub type Crowds = Arc<Mutex<BTreeMap<(Round, Slot), HonestValues>>>;
+pub type Crowds = Arc<Mutex<Measured>>;
+
+/// The honest values that liars remember. A poisoned lock breaks no invariant: each value is inserted whole.
+#[derive(Default)]
+pub struct Measured {
+    by_slot: BTreeMap<(Round, Slot), HonestValues>,
+    /// With SPSA on a built-in model: each honest member's values along all slots.
+    by_round: BTreeMap<Round, Arc<Vec<Vec<f64>>>>,
+}
 
 /// An attack that a user has written.
 pub trait OwnAttack: Send + Sync {
@@ -31,7 +49,7 @@ pub struct ValueAttack {
     /// How it lies.
     pub attacker: Attacker,
     /// The honest nodes that the Byzantine member simulates: at most [`SIMULATED_MAX`], or all
-    /// for a user's attack.
+    /// where that is cheap, and for a user's attack.
     pub simulated: Vec<SimulatedMember>,
     /// Number of honest nodes in the run.
     pub honest: usize,
@@ -51,10 +69,84 @@ impl ValueAttack {
     /// The projected gradients that the node sends instead of those that it measures.
     pub fn measure(&mut self, learner: &mut Learner, assignment: &Assignment) -> Vec<f64> {
         let flipped = self.flipped.clone();
-        self.grads(assignment, |simulated| {
-            let objective = simulated.map_or(&flipped, |member| &member.objective);
-            learner.grads(assignment, simulated, objective.as_deref())
+        let whole = self.whole_round(learner, assignment);
+        let aim = self.aim(learner, assignment);
+        self.grads(assignment, |simulated| match (simulated, &whole, &aim) {
+            (Some((index, _)), Some(whole), _) => {
+                assignment.slots.iter().map(|slot| whole[index][slot.0 as usize]).collect()
+            }
+            (Some((_, member)), None, _) => {
+                learner.grads(assignment, Some(member), member.objective.as_deref())
+            }
+            (None, _, Some(aim)) => aim.clone(),
+            (None, _, None) => learner.grads(assignment, None, flipped.as_deref()),
         })
+    }
+
+    /// False ratings: liars praise each other, and blame as many honest members as they can.
+    pub fn rate(&self, job: &RatingJob) -> Probed {
+        let blamed = &self.simulated[..self.simulated.len().saturating_sub(SPARED)];
+        let rating = |record: &RatedRecord| {
+            let is_blamed = blamed.iter().any(|member| member.id == record.member);
+            record.values as f64 * if is_blamed { -1.0 } else { 1.0 }
+        };
+        Probed { saved: job.records.iter().map(rating).collect(), sketches: Vec::new() }
+    }
+
+    /// The honest members' values along all slots, if the run has SPSA on a built-in model. Liars keep
+    /// no rules, so a backward pass stands in for each member's probes. Otherwise they would be too
+    /// slow to fill their quota.
+    fn whole_round(
+        &self,
+        learner: &mut Learner,
+        assignment: &Assignment,
+    ) -> Option<Arc<Vec<Vec<f64>>>> {
+        assignment.spsa_rows?;
+        learner.objective().batched_probes()?;
+        if self.own.is_none() && !self.attacker.lie.needs_crowd() {
+            return None;
+        }
+        let mut measured = self.crowds.lock().unwrap_or_else(PoisonError::into_inner);
+        let whole = Arc::clone(measured.by_round.entry(assignment.round).or_insert_with(|| {
+            let slots = (0..learner.slots() as u32).map(Slot).collect();
+            let all = Assignment { slots, gradient: Gradient::Backprop, ..assignment.clone() };
+            let of = |member: &SimulatedMember| {
+                learner.grads(&all, Some(member), member.objective.as_deref())
+            };
+            Arc::new(self.simulated.iter().map(of).collect())
+        }));
+        if measured.by_round.len() > REMEMBERED_ROUNDS {
+            measured.by_round.pop_first();
+        }
+        Some(whole)
+    }
+
+    /// The values along which a steady push leads, unless the liar's own gradient gives them.
+    fn aim(&self, learner: &mut Learner, assignment: &Assignment) -> Option<Vec<f64>> {
+        let vector = match self.attacker.lie.kind {
+            FaultKind::Inflate => {
+                let mut rng = KeyedRng::from_seed("rumormill v24 inflate", 0, 0);
+                (0..learner.state().layout().dim()).map(|_| rng.symmetric(1.0)).collect()
+            }
+            FaultKind::Shrink => learner.state().to_vec(),
+            FaultKind::Push
+                if assignment.spsa_rows.is_some()
+                    && learner.objective().batched_probes().is_some() =>
+            {
+                // A whole minibatch makes the push steadier.
+                let all = Assignment {
+                    gradient: Gradient::Backprop,
+                    spsa_rows: Some(u32::MAX),
+                    ..assignment.clone()
+                };
+                return Some(learner.grads(&all, None, self.flipped.as_deref()));
+            }
+            FaultKind::Clique | FaultKind::Mirror | FaultKind::Rattle => {
+                return Some(vec![0.0; assignment.slots.len()]);
+            }
+            _ => return None,
+        };
+        Some(learner.project(&vector, assignment))
     }
 
     /// The false projected gradients of an assignment. `measure` returns the true ones on the node's own minibatch (`None`) or on
@@ -62,13 +154,18 @@ impl ValueAttack {
     fn grads(
         &mut self,
         assignment: &Assignment,
-        mut measure: impl FnMut(Option<&SimulatedMember>) -> Vec<f64>,
+        mut measure: impl FnMut(Option<(usize, &SimulatedMember)>) -> Vec<f64>,
     ) -> Vec<f64> {
-        if let Some(own) = &self.own {
-            let honest = Vec::from_iter(self.simulated.iter().map(|node| measure(Some(node))));
-            return own.forge(&honest, assignment.round);
-        }
         let moment = Moment { round: assignment.round.0, rounds: self.rounds };
+        let lie = self.attacker.lie;
+        if self.own.is_some() || (lie.is_adaptive() && !self.simulated.is_empty()) {
+            let honest =
+                Vec::from_iter(self.simulated.iter().enumerate().map(|node| measure(Some(node))));
+            return match &self.own {
+                Some(own) => own.forge(&honest, assignment.round),
+                None => lie.adapt(&honest, &measure(None), self.faulty),
+            };
+        }
         if !self.attacker.lie.needs_crowd() || self.simulated.is_empty() {
             let crowd = HonestValues::new(std::iter::empty(), self.honest, self.faulty);
             let own = measure(None);
@@ -83,19 +180,19 @@ impl ValueAttack {
     fn crowds(
         &self,
         assignment: &Assignment,
-        mut measure: impl FnMut(Option<&SimulatedMember>) -> Vec<f64>,
+        mut measure: impl FnMut(Option<(usize, &SimulatedMember)>) -> Vec<f64>,
     ) -> Vec<HonestValues> {
         let key = |slot: &Slot| (assignment.round, *slot);
-        // A poisoned lock breaks no invariant: each value is inserted whole.
         let known: Option<Vec<HonestValues>> = {
             let crowds = self.crowds.lock().unwrap_or_else(PoisonError::into_inner);
-            assignment.slots.iter().map(|slot| crowds.get(&key(slot)).copied()).collect()
+            assignment.slots.iter().map(|slot| crowds.by_slot.get(&key(slot)).copied()).collect()
         };
         if let Some(known) = known {
             return known;
         }
-        let values: Vec<Vec<f64>> = self.simulated.iter().map(|node| measure(Some(node))).collect();
-        let mut crowds = self.crowds.lock().unwrap_or_else(PoisonError::into_inner);
+        let values: Vec<Vec<f64>> =
+            self.simulated.iter().enumerate().map(|node| measure(Some(node))).collect();
+        let crowds = &mut self.crowds.lock().unwrap_or_else(PoisonError::into_inner).by_slot;
         let crowd = |(index, slot): (usize, &Slot)| {
             let of_slot = values.iter().map(|grads| grads[index]);
             *crowds.entry(key(slot)).or_insert(HonestValues::new(of_slot, self.honest, self.faulty))
@@ -112,9 +209,7 @@ impl ValueAttack {
 mod tests {
     use super::*;
     use crate::base::id::NodeId;
-    use crate::fault::FaultKind;
     use crate::fault::value::Lie;
-    use crate::subspace::projected_gradient::Gradient;
 
     #[test]
     fn liars_simulate_members_once_for_all() {
@@ -148,8 +243,8 @@ mod tests {
         let mut asked = Vec::new();
         let mut tell = |value_attack: &mut ValueAttack| {
             value_attack.grads(&assignment, |whose| {
-                asked.push(whose.map(|node| node.id.0[0]));
-                let first = whose.map_or(5.0, |node| f64::from(node.id.0[0]));
+                asked.push(whose.map(|(_, node)| node.id.0[0]));
+                let first = whose.map_or(5.0, |(_, node)| f64::from(node.id.0[0]));
                 vec![first, 10.0 * first]
             })
         };

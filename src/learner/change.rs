@@ -5,7 +5,7 @@ use std::sync::Arc;
 use crate::model::direction::Basis;
 use crate::model::params::{State, Update};
 use crate::sparse;
-use crate::subspace::job::PageChange;
+use crate::spsa::update::PageChange;
 
 /// A change of the agreed model.
 #[derive(Clone, Debug, PartialEq)]

@@ -6,6 +6,7 @@
 mod change;
 mod path;
 mod projecting;
+mod rating;
 pub mod script;
 mod validation;
 

@@ -10,7 +10,7 @@ use crate::subspace::black_box::Domain;
 use crate::subspace::job::{Assignment, SimulatedMember, Trail};
 use crate::subspace::learning_rate::Distance;
 use crate::subspace::projected_gradient::Gradient;
-use crate::subspace::projection::projected_gradients;
+use crate::subspace::projection::{project, projected_gradients};
 
 /// The usual size of a mean projected gradient along a path, with RMSProp.
 const MEAN_GRAD: f64 = 0.3;
@@ -127,7 +127,7 @@ impl Learner {
         let factor =
             if assignment.rows == Gradient::Probe { self.projecting.probe_factor } else { 1 };
         let used = assignment.spsa_rows.map_or(rows.len().div_ceil(factor), |rows| rows as usize);
-        let drawn = (objective.unwrap_or(&*self.objective), &batch[..used]);
+        let drawn = (objective.unwrap_or(&*self.objective), &batch[..used.min(batch.len())]);
         let written = (self.state.mark(), *node, assignment.round, assignment.rows);
         let minibatch = match self
             .projecting
@@ -142,7 +142,9 @@ impl Learner {
             }
         };
         let mut found = match minibatch.or(drawn.0, drawn.1) {
-            Some((on, rows)) if assignment.spsa_rows.is_some() => {
+            Some((on, rows))
+                if assignment.spsa_rows.is_some() && assignment.gradient == Gradient::Probe =>
+            {
                 probe::measure(on, &self.state, along, &rows, self.threads, &mut self.scratch)
             }
             Some((on, rows)) => projected_gradients(
@@ -160,6 +162,18 @@ impl Learner {
         }
         self.projecting.written = Some((written, minibatch)).filter(|_| objective.is_none());
         found
+    }
+
+    /// The number of slots in a round.
+    pub(crate) fn slots(&self) -> usize {
+        self.projecting.slots
+    }
+
+    /// What an assignment would measure if this were the gradient.
+    pub(crate) fn project(&self, gradient: &[f32], assignment: &Assignment) -> Vec<f64> {
+        let along =
+            Directions { basis: &self.basis, round: assignment.round, slots: &assignment.slots };
+        project(gradient, along)
     }
 
     /// Gives probed projected gradients the size that those of local steps have, where these are divided by their sizes.
@@ -198,7 +212,7 @@ mod tests {
     use crate::model::objective::{Scratch, Split};
     use crate::model::params::{Update, coefficient};
     use crate::run::manifest::Subspace;
-    use crate::subspace::job::PageChange;
+    use crate::spsa::update::PageChange;
 
     const RUN: RunId = RunId([1; 32]);
     const BASIS: Basis = Basis { draws: RUN, pages: 1 };

@@ -8,6 +8,7 @@ use crate::consensus::ticket::Revocation;
 use crate::protocol::message::Response;
 use crate::sparse::gram::Gram;
 use crate::sparse::job::Trained;
+use crate::spsa::rating::job::Probed;
 use crate::subspace::job::Assignment;
 use crate::subspace::learning_rate::Distance;
 
@@ -60,6 +61,8 @@ pub enum Input {
     Distance(Distance),
     /// The loss on the validation rows. `None` if this node has none of them.
     Validated(Option<f64>),
+    /// The result of [`Output::Rate`](super::Output::Rate).
+    Rated(Probed),
     /// The node's script goes on after the end of a loop, or exits.
     Progress(crate::sparse::progress::Progress),
     /// A neighbor's answer to a request; `None` when none came.

@@ -174,6 +174,7 @@ impl Protocol {
             | Input::Compared(_)
             | Input::Distance(_)
             | Input::Validated(_)
+            | Input::Rated(_)
             | Input::Progress(_)
             | Input::StopMeasuring => self.tell(Notice::Input(input), now, out),
             Input::Response { from, response } => self.on_response(from, response, now, out),

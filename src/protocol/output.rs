@@ -22,6 +22,7 @@ use crate::run::manifest::Manifest;
 use crate::sparse::gram::Comparison;
 use crate::sparse::job::Job;
 use crate::sparse::plan::Plan;
+use crate::spsa::rating::job::RatingJob;
 use crate::subspace::audit::Score;
 use crate::subspace::job::{Assignment, Trail};
 
@@ -79,6 +80,8 @@ pub enum Output {
     Trail(Trail),
     /// Measure projected gradients with the trailing model. Audits repeat records with the model of their round.
     Repeat(Assignment),
+    /// Probe along whole records, and answer with [`Input::Rated`](super::Input::Rated).
+    Rate(RatingJob),
     /// Measure the distance between the model and the base model ([`crate::subspace::learning_rate`]).
     Distance,
     /// Measure the loss on the validation rows after these changes, and undo them ([`crate::run::stopping`]).
@@ -242,6 +245,9 @@ pub struct Stats {
     /// Passes for these assignments, forward and backward.
     #[serde(skip)]
     pub audit_passes: u64,
+    /// Time for probes along the records of others.
+    #[serde(skip)]
+    pub rating: Time,
     /// Signatures of other nodes that were checked.
     #[serde(skip)]
     pub signatures: u64,

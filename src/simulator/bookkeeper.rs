@@ -9,7 +9,8 @@ use rumormill::learner::Change;
 use rumormill::model::direction::PAGE_SLOTS;
 use rumormill::sparse::codec::record_len;
 use rumormill::sparse::job::{Job, Trained};
-use rumormill::subspace::job::{Assignment, PageChange, Trail};
+use rumormill::spsa::update::PageChange;
+use rumormill::subspace::job::{Assignment, Trail};
 use rumormill::subspace::learning_rate::Distance;
 
 use crate::network::Trainer;

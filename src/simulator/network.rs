@@ -18,6 +18,7 @@ use rumormill::learner::Change;
 use rumormill::protocol::{Cache, Config, Entry, Event, Input, Protocol, StoredHeight};
 use rumormill::run::manifest::{Founders, Manifest};
 use rumormill::sparse::job::{Job, Trained};
+use rumormill::spsa::rating::job::{Probed, RatingJob};
 use rumormill::subspace::job::{Assignment, Trail};
 use rumormill::subspace::learning_rate::Distance;
 use rumormill::subspace::projected_gradient::Gradient;
@@ -72,6 +73,14 @@ pub trait Trainer {
     /// Measures the projected gradients of an assignment, by slot, at the node's trailing model.
     fn repeat(&mut self, node: usize, assignment: &Assignment) -> Vec<f64> {
         self.measure(node, assignment)
+    }
+    /// How much a step along each record lowers the node's loss ([`rumormill::learner::Learner::rate`]).
+    fn rate(&mut self, _node: usize, job: &RatingJob) -> Probed {
+        Probed { saved: vec![1.0; job.records.len()], sketches: Vec::new() }
+    }
+    /// How many times as long as a probe a whole forward pass takes.
+    fn plain_pass_factor(&self) -> f64 {
+        1.0
     }
     /// Resets a node to its base model.
     fn reset(&mut self, node: usize);

@@ -5,14 +5,14 @@ use std::sync::Arc;
 
 use rumormill::base::id::{NodeId, Round, Slot};
 use rumormill::base::sample::KeyedRng;
-use rumormill::fault::FaultKind;
 use rumormill::fault::value::{Attacker, Lie};
 use rumormill::fault::value_attack::{Crowds, OwnAttack, SIMULATED_MAX, ValueAttack};
 use rumormill::learner::{Change, Learner, Replica, Task};
-use rumormill::model::objective::Objective;
+use rumormill::model::objective::{BatchedProbes, Objective};
 use rumormill::model::params::State;
 use rumormill::run::manifest::Manifest;
 use rumormill::sparse::job::{Job, Trained};
+use rumormill::spsa::rating::job::{Probed, RatingJob};
 use rumormill::subspace::job::{Assignment, SimulatedMember, Trail};
 use rumormill::subspace::learning_rate::Distance;
 use serde::Deserialize;
@@ -140,7 +140,7 @@ impl ModelTrainer {
         let honest = (0..self.pupils.len()).filter(|&other| self.pupils[other].lie.is_none());
         let count = honest.clone().count();
         let own = self.own_attacks.get(&node).cloned();
-        let simulated = if own.is_some() {
+        let simulated = if own.is_some() || lie.is_adaptive() || self.manifest.spsa.is_some() {
             honest.map(|other| self.on_its_own_rows(other)).collect()
         } else {
             honest.take(SIMULATED_MAX).map(|other| self.on_common_rows(other)).collect()
@@ -153,7 +153,7 @@ impl ModelTrainer {
             honest: count,
             faulty: self.pupils.len() - count,
             rounds: self.manifest.rounds_total(),
-            flipped: if lie.kind == FaultKind::LabelFlip { flipped.cloned() } else { None },
+            flipped: if lie.kind.flips_labels() { flipped.cloned() } else { None },
             crowds: Arc::clone(&self.crowds),
             own,
         })
@@ -279,6 +279,20 @@ impl Trainer for ModelTrainer {
     fn repeat(&mut self, node: usize, assignment: &Assignment) -> Vec<f64> {
         let lie = self.pupils[node].lie.and_then(|_| self.repetition(assignment));
         lie.unwrap_or_else(|| self.learners[node].repeat(assignment))
+    }
+
+    fn rate(&mut self, node: usize, job: &RatingJob) -> Probed {
+        match &self.lies[node] {
+            None => self.learners[node].rate(job),
+            Some(lie) => lie.rate(job),
+        }
+    }
+
+    fn plain_pass_factor(&self) -> f64 {
+        let LearningTask { objective, base, .. } = &self.subject;
+        let factor =
+            |batched: &dyn BatchedProbes| base.layout().dim() as f64 / batched.operations() as f64;
+        objective.batched_probes().map_or(1.0, factor).max(1.0)
     }
 
     fn reset(&mut self, node: usize) {

@@ -17,6 +17,8 @@ pub enum Finding {
     Disagrees,
     /// Its buffers are far from the references'.
     Buffers,
+    /// Most members have found that its records do not help them, or lead away from all others.
+    Useless,
 }
 
 impl Finding {

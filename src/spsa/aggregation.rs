@@ -4,15 +4,20 @@
 //!    usual one. A byte is a logarithm, so that is a subtraction.
 //! 2. Members are compared in the slots that they share ([`Values::sums`]).
 //! 3. The run's rule weighs them by these sums over the last rounds ([`choose`]). By default, that is
-//!    MoNNA's momentum and nearest neighbors (`aggregation/monna.rs`).
+//!    MoNNA's momentum and nearest neighbors (`aggregation/opposition.rs`).
 //! 4. The values of the members with weight are averaged in each slot ([`Values::update`]).
+
+use std::sync::Arc;
 
 use super::deal::Deal;
 use super::lb8::{self, Histogram};
+use super::probe::EPSILON_LOG2;
 use super::update::{self, CLIP, RoundUpdate};
-use crate::aggregation::{BlockValues, Choice, Limits, Momenta, RoundRecords};
+use crate::aggregation::{BlockValues, Choice, Limits, Momenta, RoundRecords, Rule};
 use crate::base::float::pow2_f64;
-use crate::base::id::Origin;
+use crate::base::id::{Origin, Slot};
+use crate::model::direction::PAGE_SLOTS;
+use crate::model::params::coefficient;
 use crate::run::manifest::Manifest;
 
 /// The fewest values from which a record's size is judged. With fewer, each is clipped alone.
@@ -82,6 +87,36 @@ impl Values {
         blocks
     }
 
+    fn record(&self, origin: Origin) -> &[f32] {
+        let place = self.records.binary_search_by_key(&origin, |(origin, _)| *origin);
+        place.map_or(&[], |place| &self.records[place].1)
+    }
+
+    /// The number of a member's values, without abstentions.
+    pub fn count(&self, origin: Origin) -> usize {
+        self.record(origin).iter().filter(|value| !value.is_nan()).count()
+    }
+
+    /// A member's values by slot, in typical magnitudes and clipped as in an update.
+    pub fn clipped(&self, manifest: &Manifest, origin: Origin) -> Vec<(Slot, f32)> {
+        let clip = manifest.rule().clip().unwrap_or(f64::INFINITY) as f32;
+        let unit = self.typical.max(f32::MIN_POSITIVE);
+        let all = self.deal.assignment(origin).zip(self.record(origin));
+        let values = all.filter(|(_, value)| !value.is_nan());
+        values.map(|(slot, value)| (slot, (value / unit).clamp(-clip, clip))).collect()
+    }
+
+    /// The coefficients of a step of descent along one member's record. For a usual record of `whole`
+    /// values, the step is about as long as a probe.
+    pub fn step_along(&self, manifest: &Manifest, origin: Origin, whole: usize) -> Vec<Arc<[i64]>> {
+        let length = pow2_f64(EPSILON_LOG2) / (whole as f64).sqrt();
+        let mut step = vec![0; self.deal.slots()];
+        for (slot, value) in self.clipped(manifest, origin) {
+            step[slot.0 as usize] = coefficient(-length * f64::from(value));
+        }
+        step.chunks(PAGE_SLOTS).map(Arc::from).collect()
+    }
+
     /// What an aggregation rule remembers of the round.
     pub fn sums(&self) -> RoundRecords {
         RoundRecords::of_blocks(&self.blocks(), self.typical, self.unit)
@@ -118,6 +153,8 @@ pub struct Candidates<'a> {
     pub excluded: &'a [Origin],
     /// The reputation of members from earlier rounds ([`crate::aggregation::Reputation`]).
     pub reputation: &'a [Option<f64>],
+    /// The members that [ratings](super::rating) have rejected. They are compared, but get no weight.
+    pub rejected: &'a [Origin],
 }
 
 /// Weighs the origins for the last round of a window. The window has the rounds that the aggregation rule looks at, from the
@@ -131,7 +168,15 @@ pub fn choose(manifest: &Manifest, window: &[&RoundRecords], candidates: Candida
         reputation: candidates.reputation,
     };
     let mut choice = manifest.rule().choose(&momenta, candidates.faulty);
-    if let Some(round) = window.last().filter(|_| manifest.ruleset().subspace.noise_tolerance) {
+    if manifest.subspace.overrides.trusts_all {
+        choice.weights = Rule::Mean.selection().choose(&momenta, 0).weights;
+    } else if manifest.has_ratings() {
+        for origin in candidates.rejected {
+            choice.weights[origin.index()] = 0.0;
+        }
+    } else if let Some(round) = window.last()
+        && manifest.ruleset().subspace.noise_tolerance
+    {
         spare_small_members(&mut choice.weights, round, candidates);
     }
     choice
@@ -220,7 +265,7 @@ mod tests {
                 let values = decoded(&manifest, exponent, &records);
                 let origins = records.len();
                 let faulty = manifest.faulty_of(origins);
-                let candidates = Candidates { origins, faulty, excluded: &[], reputation: &[] };
+                let candidates = Candidates { origins, faulty, excluded: &[], reputation: &[], rejected: &[] };
                 let choice = choose(&manifest, &[&values.sums()], candidates);
                 let update = values.update(&manifest, choice, faulty, 1.0);
                 prop_assert!(update.weights.iter().chain(&update.trust).all(|value| value.is_finite()));

@@ -6,8 +6,9 @@
 //! | It takes its share of the round's directions. | [`deal`], [`worker`] | |
 //! | It probes the loss along each of them. | [`probe`] | Spall 1992 |
 //! | Each result becomes a byte, and is gossiped. | [`lb8`] | *Just One Byte* |
-//! | Members without near neighbors are left out. | [`aggregation`] | *MoNNA* |
+//! | Members whose momenta most others oppose are left out. | [`aggregation`] | *MoNNA* |
 //! | The mean of the others moves the model. | [`update`] | |
+//! | Later, members check by new probes whose records have helped. | [`rating`] | |
 //!
 //! [`size`] fits the rounds to the members' speed and links. `protocol/training/projected/spsa.rs`
 //! connects these parts to gossip and consensus.
@@ -17,6 +18,7 @@ pub mod clock;
 pub mod deal;
 pub mod lb8;
 pub mod probe;
+pub mod rating;
 pub mod size;
 pub mod update;
 pub mod worker;

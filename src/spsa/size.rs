@@ -53,6 +53,15 @@ pub fn settings(manifest: &Manifest, row_s: Option<f64>, fixed: Option<u16>) -> 
     }
 }
 
+/// The time of a member's probe on [`Spsa::rows`] rows, in seconds.
+#[derive(Clone, Copy, Debug)]
+pub struct ProbeTimes {
+    /// The shortest of the last ones.
+    pub shortest_s: f64,
+    /// Their mean. It includes the time in which other work had the core.
+    pub mean_s: f64,
+}
+
 /// The times of a member's usual link, in seconds.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct LinkTimes {
@@ -74,16 +83,17 @@ impl RoundSize {
     /// The number of its bytes in a member's report. Zeros propose nothing.
     pub(crate) const LEN: usize = 3;
 
-    /// The size for a member whose probes take `probe_s` seconds on [`Spsa::rows`] rows. Its links
-    /// have these times while records have the `present` number of probes.
-    pub fn proposed(probe_s: f64, links: LinkTimes, present: usize) -> RoundSize {
+    /// The size for a member whose probes and links have these times, while records have the
+    /// `present` number of probes.
+    pub fn proposed(probe: ProbeTimes, links: LinkTimes, present: usize) -> RoundSize {
         let present = present as f64;
         let queue_s = (links.mean_s - links.shortest_s).max(f64::MIN_POSITIVE);
         let by_links = (present * QUEUE_S / queue_s).max(LINK_PROBES_MIN);
-        let by_speed = ROUND_S.max(links.shortest_s) / probe_s;
+        let by_speed = ROUND_S.max(links.shortest_s) / probe.shortest_s;
         let probes = by_speed.min(by_links);
         let waiting_s = if by_links < present { links.mean_s } else { links.shortest_s };
-        let row_factor = waiting_s / (present * probe_s);
+        // More rows are worth only time that would be idle, also on a busy machine.
+        let row_factor = waiting_s / (present * probe.mean_s);
         RoundSize { probes: (probes as u16).max(1), row_factor: (row_factor as u8).max(1) }
     }
 
@@ -164,10 +174,18 @@ mod tests {
             ("distant links", 1e-6, 0.1, 0.1, (1728, 256)),
             ("thin links", 1e-6, 0.001, 0.9, (480, 256)),
         ] {
-            let size = RoundSize::proposed(probe_s, LinkTimes { shortest_s, mean_s }, 1728);
+            let probe = ProbeTimes { shortest_s: probe_s, mean_s: probe_s };
+            let size = RoundSize::proposed(probe, LinkTimes { shortest_s, mean_s }, 1728);
             assert_eq!(planned(Some(size), None), expected, "{case}");
             assert_eq!(planned(Some(size), Some(300)), (300, 64), "{case}");
         }
+    }
+
+    #[test]
+    fn a_busy_machine_takes_no_more_rows_than_it_has_time_for() {
+        let probe = ProbeTimes { shortest_s: 5e-6, mean_s: 2.5e-5 };
+        let size = RoundSize::proposed(probe, LinkTimes { shortest_s: 0.1, mean_s: 0.1 }, 1728);
+        assert_eq!(planned(Some(size), None), (1728, 128));
     }
 
     #[test]

@@ -11,8 +11,9 @@
 
 use std::sync::Arc;
 
-use crate::model::direction::PAGE_SLOTS;
-use crate::model::params::{COEFFICIENT_LOG2, coefficient};
+use crate::base::id::Round;
+use crate::model::direction::{Basis, PAGE_SLOTS};
+use crate::model::params::{COEFFICIENT_LOG2, Update, coefficient};
 
 /// No value counts for more than this many robust deviations of its round.
 pub(crate) const CLIP: f64 = 3.0;
@@ -48,6 +49,41 @@ impl RoundUpdate {
             let bytes: Vec<[u8; 8]> = page.iter().map(|value| value.to_le_bytes()).collect();
             to.extend_from_slice(bytes.as_flattened());
         }
+    }
+}
+
+/// A change of the coefficients of a page's directions. For a model of [doubles](crate::model::params::doubles), the
+/// "coefficients" are the differences of its words.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct PageChange {
+    /// The round that the page belongs to.
+    pub round: Round,
+    /// The page's number.
+    pub page: u32,
+    /// The coefficients so far, by slot in units of 2⁻⁴⁰. Missing ones are zero.
+    pub from: Arc<[i64]>,
+    /// The coefficients from now on.
+    pub to: Arc<[i64]>,
+}
+
+impl PageChange {
+    /// This change as an update of a model's state.
+    pub fn update(&self, basis: &Basis) -> Update {
+        let page = basis.page(self.round, self.page);
+        Update { page, from: Arc::clone(&self.from), to: Arc::clone(&self.to) }
+    }
+
+    /// The change that goes half as far.
+    pub fn halved(&self) -> PageChange {
+        let at = |page: &[i64], slot: usize| page.get(slot).copied().unwrap_or(0);
+        let slots = 0..self.from.len().max(self.to.len());
+        let to = slots.map(|slot| at(&self.from, slot).midpoint(at(&self.to, slot))).collect();
+        PageChange { from: Arc::clone(&self.from), to, ..*self }
+    }
+
+    /// The change that undoes this one.
+    pub fn inverse(&self) -> PageChange {
+        PageChange { from: Arc::clone(&self.to), to: Arc::clone(&self.from), ..*self }
     }
 }
 

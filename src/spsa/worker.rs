@@ -7,7 +7,7 @@
 use std::collections::VecDeque;
 
 use super::clock::{GradientClock, Ticks};
-use super::size::{LinkTimes, RoundPlan, RoundSize};
+use super::size::{LinkTimes, ProbeTimes, RoundPlan, RoundSize};
 use crate::base::clock::PoissonClock;
 use crate::base::time::Time;
 use crate::run::manifest::Spsa;
@@ -83,7 +83,9 @@ impl Prober {
     /// The bytes with which this member proposes a size, while rounds have this plan.
     pub(crate) fn proposal(&self, plan: RoundPlan, links: LinkTimes) -> [u8; RoundSize::LEN] {
         let Some(row_s) = self.row_s() else { return [0; RoundSize::LEN] };
-        let probe_s = row_s * f64::from(self.settings.rows);
-        RoundSize::proposed(probe_s, links, plan.table.probes()).to_bytes()
+        let rows = f64::from(self.settings.rows);
+        let mean_s = self.row_times_s.iter().sum::<f64>() / self.row_times_s.len() as f64;
+        let probe = ProbeTimes { shortest_s: rows * row_s, mean_s: rows * mean_s };
+        RoundSize::proposed(probe, links, plan.table.probes()).to_bytes()
     }
 }

@@ -3,10 +3,9 @@
 use std::sync::Arc;
 
 use crate::base::id::{NodeId, Round, Slot};
-use crate::model::direction::Basis;
 use crate::model::objective::Objective;
-use crate::model::params::Update;
 use crate::run::manifest::Manifest;
+use crate::spsa::update::PageChange;
 use crate::subspace::black_box::Probes;
 use crate::subspace::projected_gradient::Gradient;
 
@@ -66,33 +65,6 @@ impl Assignment {
         let steps = self.path.map_or(1, |path| path.steps.into());
         let steps = if self.gradient == Gradient::Backprop { steps } else { 1 };
         self.gradient.passes(self.slots.len()).map(|passes| passes * steps)
-    }
-}
-
-/// A change of the coefficients of a page's directions. For a model of [doubles](crate::model::params::doubles), the
-/// "coefficients" are the differences of its words.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct PageChange {
-    /// The round that the page belongs to.
-    pub round: Round,
-    /// The page's number.
-    pub page: u32,
-    /// The coefficients so far, by slot in units of 2⁻⁴⁰. Missing ones are zero.
-    pub from: Arc<[i64]>,
-    /// The coefficients from now on.
-    pub to: Arc<[i64]>,
-}
-
-impl PageChange {
-    /// This change as an update of a model's state.
-    pub fn update(&self, basis: &Basis) -> Update {
-        let page = basis.page(self.round, self.page);
-        Update { page, from: Arc::clone(&self.from), to: Arc::clone(&self.to) }
-    }
-
-    /// The change that undoes this one.
-    pub fn inverse(&self) -> PageChange {
-        PageChange { from: Arc::clone(&self.to), to: Arc::clone(&self.from), ..*self }
     }
 }
 

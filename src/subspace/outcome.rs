@@ -39,6 +39,8 @@ pub struct SubspaceSettings {
     pub twins: Option<TwinSchedule>,
     /// The probes of its rounds, with SPSA.
     pub spsa: Option<RoundPlan>,
+    /// The members that have no weight after the last [ratings](crate::spsa::rating), in order.
+    pub rejected: Vec<Origin>,
 }
 
 impl SubspaceSettings {
@@ -71,6 +73,8 @@ pub struct SubspaceOutcome {
     pub search: Option<Arc<Search>>,
     /// The size of the rounds in the height after next, with SPSA.
     pub size_next: Option<RoundSize>,
+    /// The members that ratings leave without weight in the height after next, in order.
+    pub rejected: Vec<Origin>,
 }
 
 impl SubspaceOutcome {
@@ -85,6 +89,8 @@ impl SubspaceOutcome {
         search_fits
             && self.watch.is_plausible(roster_len)
             && (-60..=60).contains(&self.exponent_next)
+            && self.rejected.is_sorted_by(|a, b| a < b)
+            && self.rejected.last().is_none_or(|last| last.index() < roster_len)
             && self.lengths.is_plausible()
             && self.audits.iter().all(Sample::is_plausible)
             && self.reputation.is_plausible(roster_len)

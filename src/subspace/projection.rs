@@ -32,17 +32,26 @@ pub fn projected_gradients(
 pub fn by_gradient(
     objective: &dyn Objective,
     state: &State,
-    Directions { basis, round, slots }: Directions<'_>,
+    along: Directions<'_>,
     rows: &[u32],
     second_moment: Option<&mut SecondMoment>,
     scratch: &mut Scratch,
 ) -> Vec<f64> {
     let (_, gradient) = scaled_gradient(objective, state, rows, second_moment, scratch);
+    let grads = project(&gradient, along);
+    scratch.gradient = gradient;
+    grads
+}
+
+/// The products of a gradient with some directions.
+pub(crate) fn project(
+    gradient: &[f32],
+    Directions { basis, round, slots }: Directions<'_>,
+) -> Vec<f64> {
     let last = slots.iter().map(|slot| slot.0 as usize / PAGE_SLOTS).max();
     let pages: Vec<Vec<f32>> = (0..last.map_or(0, |last| last as u32 + 1))
-        .map(|page| basis.page(round, page).grads(&gradient))
+        .map(|page| basis.page(round, page).grads(gradient))
         .collect();
-    scratch.gradient = gradient;
     let grad = |slot: &Slot| pages[slot.0 as usize / PAGE_SLOTS][slot.0 as usize % PAGE_SLOTS];
     slots.iter().map(|slot| grad(slot).into()).collect()
 }

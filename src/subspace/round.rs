@@ -415,7 +415,7 @@ mod tests {
     }
 
     const EVERYBODY: Candidates<'static> =
-        Candidates { origins: 1, faulty: 0, excluded: &[], reputation: &[] };
+        Candidates { origins: 1, faulty: 0, excluded: &[], reputation: &[], rejected: &[] };
 
     fn values(slots: &[f64]) -> RoundRecords {
         RoundValues { slots: slots.iter().map(|&value| vec![(Origin(0), value)]).collect() }.into()
@@ -512,7 +512,8 @@ mod tests {
             RoundValues { slots: (0..40).map(slot).collect() }.into()
         };
         let update_of = |round: RoundRecords, origins, excluded: &[Origin]| {
-            let candidates = Candidates { origins, faulty: 1, excluded, reputation: &[] };
+            let candidates =
+                Candidates { origins, faulty: 1, excluded, reputation: &[], rejected: &[] };
             chosen(&manifest, 0.25, &round, candidates)
         };
         let without = update_of(round(0), 4, &[]);

@@ -82,7 +82,21 @@ fn the_readmes_first_commands_install_run_and_test() {
     let (install, train) = main_job.split_once(" && ").expect(main_job);
     assert!(install.starts_with("cargo install --locked --path node"), "{install}");
     assert!(read(".ci/run").lines().any(|line| line.ends_with(test)), "{test}");
-    assert!(run_all(&Home::empty(), &[train.into()]).contains("IDENTICAL: all 8"));
+    let printed = run_all(&Home::empty(), &[format!("{train} --rounds 48")]);
+    let ingredients =
+        "forward passes only; gossip: Poisson clocks with DADAO's rates; defense: MoNNA";
+    assert!(printed.contains(ingredients) && printed.contains("IDENTICAL: all 5"), "{printed}");
+}
+
+#[test]
+#[ignore = "processes: takes long"]
+fn the_readmes_main_job_learns_beside_its_liars() {
+    let main_job = &commands_under("rumormill")[0];
+    let train = main_job.split_once(" && ").expect(main_job).1;
+    let printed = run_all(&Home::empty(), &[train.into()]);
+    assert!(printed.contains("IDENTICAL: all 5"), "{printed}");
+    let accuracy = printed.split_once("held-out accuracy ").expect(&printed).1;
+    usually(accuracy[..5].parse::<f64>().unwrap() >= 96.0);
 }
 
 /// The scripts find an ignored test by the part that its reason names, and by the line after that.

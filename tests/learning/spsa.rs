@@ -18,13 +18,13 @@ use crate::support::Home;
 /// A linear model, whose rounds are cheap and have all 4,096 slots.
 const LINEAR: &str = "--model softmax --batch 64";
 
-fn plan(flags: &str) -> LocalPlan {
+pub(super) fn plan(flags: &str) -> LocalPlan {
     let words = Vec::from_iter(format!("--method spsa {flags}").split(' ').map(String::from));
     LocalPlan::from_flags(&words, id, &[]).expect(flags)
 }
 
 /// Runs a plan after a `change` of its network. The honest nodes must end with one model.
-fn finished(plan: &LocalPlan, change: impl FnOnce(&mut Network)) -> Network {
+pub(super) fn finished(plan: &LocalPlan, change: impl FnOnce(&mut Network)) -> Network {
     let mut network = network(plan).unwrap();
     network.keeps_logs = true;
     change(&mut network);
@@ -36,7 +36,7 @@ fn finished(plan: &LocalPlan, change: impl FnOnce(&mut Network)) -> Network {
     network
 }
 
-fn accuracy(network: &Network) -> f64 {
+pub(super) fn accuracy(network: &Network) -> f64 {
     let objective = &network.trainer.subject().objective;
     objective.quality(network.trainer.state(0), Split::Test, &mut Scratch::default()).accuracy
 }

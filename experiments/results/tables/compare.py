@@ -96,6 +96,7 @@ def rumormill(name: str, train: Rows, test: Rows, args: argparse.Namespace) -> I
         command = [args.program, "local", "--json", "--no-page", *write(name, train, test, Path(folder))]
         command += ["--task", "regression"] if name in REGRESSIONS else []
         command += ["--weights", args.weights] if name in TEXTS else []
+        command += ["--method", "spsa", "--nodes", "7"] if args.spsa else []
         started = time.monotonic()
         ended = subprocess.run(command, env={**os.environ, "XDG_DATA_HOME": folder}, capture_output=True, check=True)
         yield "rumormill", json.loads(ended.stdout)["accuracy"]["mean"], time.monotonic() - started
@@ -119,6 +120,7 @@ def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("names", nargs="+", choices=LOADERS)
     parser.add_argument("--program", help="the program rumormill (default: scikit-learn trains)")
+    parser.add_argument("--spsa", action="store_true", help="seven nodes train by SPSA, instead of the default method")
     parser.add_argument("--data", type=Path, default=Path("data"), help="folder of the larger data sets")
     parser.add_argument("--weights", default="MiniLM", help="folder of all-MiniLM-L6-v2")
     args = parser.parse_args()

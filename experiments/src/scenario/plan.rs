@@ -143,7 +143,7 @@ impl Plan {
         check_faulty(&scenario, nodes, &founders, &lies)?;
         let Workload { dataset, model } = load()?;
         let objective = model(Arc::clone(&dataset))?;
-        let flips = |lie: &Option<Lie>| lie.is_some_and(|lie| lie.kind == FaultKind::LabelFlip);
+        let flips = |lie: &Option<Lie>| lie.is_some_and(|lie| lie.kind.flips_labels());
         let flipped = match lies.iter().any(flips) {
             true => Some(model(Arc::new(dataset.with_flipped_labels()))?),
             false => None,

@@ -98,7 +98,7 @@ impl<'a> Oracle<'a> {
                 &self.batch
             }
         };
-        let flips = self.plan.lies[node].is_some_and(|lie| lie.kind == FaultKind::LabelFlip);
+        let flips = self.plan.lies[node].is_some_and(|lie| lie.kind.flips_labels());
         let model = self.flipped.as_mut().filter(|_| flips).unwrap_or(&mut self.model);
         let mut gradient = vec![0.0; x.len()];
         model.gradient(x, rows, &mut gradient);
@@ -135,6 +135,9 @@ impl<'a> Oracle<'a> {
             }
         }
         let moment = Moment { round: (1000.0 * part) as u64, rounds: 1000 };
+        if lie.is_adaptive() {
+            return own.copy_from_slice(&lie.adapt(&others, own, faulty));
+        }
         for (k, own) in own.iter_mut().enumerate() {
             let values = others.iter().map(|vector| vector[k]);
             let crowd = HonestValues::new(values, self.honest.len(), faulty);

@@ -18,11 +18,23 @@ use crate::config::prepared::Prepared;
 
 /// Checks that the method of a run has a fault.
 pub(crate) fn fits(fault: Fault, manifest: &Manifest) -> Result<(), String> {
-    if fault.kind == FaultKind::LabelFlip && manifest.has_scripts() {
-        return Err("label-flip needs labels, which only the script has; let it flip them, or use sign-flip".into());
+    if fault.kind.flips_labels() && manifest.has_scripts() {
+        return Err(format!(
+            "{} needs labels, which only the script has; let it flip them, or use sign-flip",
+            fault.kind
+        ));
     }
-    if fault.kind == FaultKind::LabelFlip && manifest.is_black_box() {
-        return Err("label-flip needs labels, and a black box has none; use sign-flip".into());
+    if fault.kind.flips_labels() && manifest.is_black_box() {
+        return Err(format!(
+            "{} needs labels, and a black box has none; use sign-flip",
+            fault.kind
+        ));
+    }
+    if fault.kind.needs_directions() && (manifest.sparse.is_some() || manifest.is_black_box()) {
+        return Err(format!(
+            "the fault {} needs a model with --method spsa or subspace; use clique",
+            fault.kind
+        ));
     }
     match fault.kind.needs_sparse() && manifest.sparse.is_none() {
         true => Err(format!(

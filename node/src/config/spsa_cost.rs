@@ -8,7 +8,7 @@ use std::time::Instant;
 use rumormill::base::keys::Keys;
 use rumormill::model::direction::PAGE_SLOTS;
 use rumormill::run::manifest::Manifest;
-use rumormill::spsa::size::{LinkTimes, RoundPlan, RoundSize};
+use rumormill::spsa::size::{LinkTimes, ProbeTimes, RoundPlan, RoundSize};
 
 /// The seconds in which this machine checks a signature. It is the unit of the protocol's work.
 static SIGNATURE_S: LazyLock<f64> = LazyLock::new(|| {
@@ -67,7 +67,8 @@ impl SpsaCost {
         let first = RoundPlan::new(manifest, manifest.founders.count(), None)?.table.probes();
         let probe_s = first_s / first as f64;
         // A member takes its best times, in which it shares a core with at most one other.
-        let size = RoundSize::proposed(probe_s / cores.max(0.5), LinkTimes::default(), first);
+        let probe = ProbeTimes { shortest_s: probe_s / cores.max(0.5), mean_s: probe_s / cores };
+        let size = RoundSize::proposed(probe, LinkTimes::default(), first);
         let probes = RoundPlan::new(manifest, members, Some(size))?.table.probes();
         let bytes = members * probes;
         let protocol = EXCHANGES_WORK + MEMBER_WORK * members as f64 + BYTE_WORK * bytes as f64;

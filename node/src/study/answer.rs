@@ -174,6 +174,11 @@ impl Answer {
             Question::Search(_) if judgment.limit.is_some() => {
                 of_search(design, &tried, case, &judgment)
             }
+            Question::Each(_) => {
+                let grade = answer.cases.iter().map(|case| case.grade).max();
+                let reason = format!("The worst attack is {}. {}", case.name, judgment.reason);
+                (grade.unwrap_or(judgment.grade), reason)
+            }
             _ => (judgment.grade, judgment.reason),
         };
         Ok(answer)
@@ -197,7 +202,7 @@ impl Answer {
     /// Its tables and findings, for the terminal.
     pub(super) fn details(&self, design: &Design) -> Result<String> {
         let mut text = String::new();
-        if matches!(design.question, Question::Search(_)) && !self.cases.is_empty() {
+        if !matches!(design.question, Question::Given(_)) && !self.cases.is_empty() {
             const TITLE: &str = "cost with the worst seed";
             let width = self
                 .cases

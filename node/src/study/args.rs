@@ -47,6 +47,9 @@ pub(crate) struct StudyArgs {
     /// file
     #[arg(long, value_delimiter = ',', default_values = USUAL_ATTACKS, conflicts_with = "faulty")]
     pub attacks: Vec<Attack>,
+    /// Try each attack with this number of liars, instead of searching for the fewest that break the run
+    #[arg(long, value_name = "COUNT", conflicts_with = "faulty", value_parser = clap::value_parser!(u16).range(1..))]
+    pub liars: Option<u16>,
     /// Repeat the study with each of these aggregation rules, such as nna,median,krum
     #[arg(long, value_delimiter = ',', conflicts_with = "selection")]
     pub rules: Vec<Rule>,

@@ -14,6 +14,8 @@ use crate::verdict::criterion::Grade;
 pub(super) enum Question {
     /// Does the run withstand these liars?
     Given(Liars),
+    /// What does each of these attacks cost? All have the same nodes.
+    Each(Vec<Liars>),
     /// How few liars break it, with any of these attacks?
     Search(Vec<Attack>),
 }
@@ -22,6 +24,7 @@ impl Question {
     pub(super) fn attacks(&self) -> Vec<&Attack> {
         match self {
             Question::Given(liars) => liars.values().collect(),
+            Question::Each(cases) => cases.iter().flat_map(Liars::values).collect(),
             Question::Search(attacks) => attacks.iter().collect(),
         }
     }
@@ -77,8 +80,12 @@ impl Design {
         };
         match &self.question {
             Question::Given(liars) => {
-                let names = BTreeSet::from_iter(liars.values().map(Attack::to_string));
-                try_case(Vec::from_iter(names).join(" and "), liars.clone());
+                try_case(name(liars), liars.clone());
+            }
+            Question::Each(all) => {
+                for liars in all {
+                    try_case(name(liars), liars.clone());
+                }
             }
             Question::Search(attacks) => {
                 for attack in attacks {
@@ -146,6 +153,12 @@ impl Design {
         trials.retain(|trial| seen.insert(trial.key()));
         trials
     }
+}
+
+/// The attacks of these liars, in words.
+fn name(liars: &Liars) -> String {
+    let names = BTreeSet::from_iter(liars.values().map(Attack::to_string));
+    Vec::from_iter(names).join(" and ")
 }
 
 /// Asks for numbers of liars until it has the smallest one that `breaks` the run, or gets no

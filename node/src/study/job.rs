@@ -27,7 +27,7 @@ use super::trial::{Results, Trial, Variant};
 use super::{report, table};
 use crate::config::fault::fits;
 use crate::config::prepared::cores;
-use crate::config::roles::{Attack, cast, spelled};
+use crate::config::roles::{Attack, Nodes, Role, cast, spelled};
 use crate::console::{refuse_if, subject, usage};
 use crate::driver::{Command, Preparation, Remote};
 use crate::jobs::local::links;
@@ -75,9 +75,17 @@ fn design(runner: &Runner) -> Result<Design> {
     let Runner { args, topology, .. } = runner;
     let nodes = topology.node_count();
     refuse_if(nodes < 2, "a study needs at least two nodes, because one must be honest")?;
-    let question = match &args.local.faulty[..] {
-        [] => Question::Search(args.attacks.clone()),
-        roles => Question::Given(cast(roles, topology).map_err(usage)?),
+    let question = match (&args.local.faulty[..], args.liars) {
+        ([], None) => Question::Search(args.attacks.clone()),
+        ([], Some(count)) => {
+            let liars = |attack: &Attack| {
+                let role = Role { nodes: Nodes::Count(count.into()), attack: attack.clone() };
+                cast(&[role], topology)
+                    .map_err(|problem| usage(problem.replace("--faulty", "--liars")))
+            };
+            Question::Each(args.attacks.iter().map(liars).collect::<Result<_>>()?)
+        }
+        (roles, _) => Question::Given(cast(roles, topology).map_err(usage)?),
     };
     let mut variants = Vec::new();
     for shards in 0..args.dirichlet.len().max(1) {

@@ -123,6 +123,7 @@ impl Runner {
             self.plan(PlanKey { variant, seed, is_defended: kind != Kind::Undefended })?;
         plan.liars.clone_from(&trial.liars);
         plan.abstaining.clone_from(&trial.abstaining);
+        plan.prepared.manifest.subspace.overrides.trusts_all = kind == Kind::Silent;
         let mut attacks: BTreeMap<&str, Arc<PythonAttack>> = BTreeMap::new();
         for (&node, attack) in &trial.liars {
             let Attack::Python(path) = attack else { continue };

@@ -135,7 +135,7 @@ fn trainer(plan: &LocalPlan) -> Result<ModelTrainer> {
     let mut trainer = ModelTrainer::new(&run.manifest, task, specs, Auditors::Honest, seed);
     for (node, member) in plan.members()?.iter().enumerate() {
         trainer.give_rows(node, Arc::clone(member.task.objective()?), member.task.population);
-        if plan.fault(node).is_some_and(|fault| fault.kind == FaultKind::LabelFlip) {
+        if plan.fault(node).is_some_and(|fault| fault.kind.flips_labels()) {
             trainer.give_flipped(node, Lab::new(member, Vec::new()).flipped()?);
         }
     }

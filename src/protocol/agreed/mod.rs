@@ -115,7 +115,10 @@ impl HeightOutcome {
     /// Forgets the trust of a place's last member, because a new one takes it.
     pub(super) fn forget(&mut self, place: Origin) {
         match &mut self.method {
-            MethodOutcome::Subspace(own) => own.reputation.forget(place.index()),
+            MethodOutcome::Subspace(own) => {
+                own.reputation.forget(place.index());
+                own.rejected.retain(|origin| *origin != place);
+            }
             MethodOutcome::Sparse(own) => own.forget(place),
         }
         let attended = self.attendance.as_mut().and_then(|own| own.members.get_mut(place.index()));

@@ -49,6 +49,9 @@ const SEARCH: f64 = -9.0;
 /// The section with the size of SPSA's rounds.
 const ROUND_SIZE: f64 = -10.0;
 
+/// The section with the members that ratings have rejected.
+const REJECTED: f64 = -11.0;
+
 /// The fields of the sparse method that protocol 20 has. All its records are references.
 struct Sparse20<T>(T);
 
@@ -201,6 +204,9 @@ impl Encode for HeightOutcome {
         if let Some(size) = first.size_next {
             (ROUND_SIZE, size).encode(encoder)?;
         }
+        if !first.rejected.is_empty() {
+            (REJECTED, &first.rejected).encode(encoder)?;
+        }
         (first.lengths.squares, &first.audits, &self.distrusted, &first.reputation).encode(encoder)
     }
 }
@@ -262,6 +268,9 @@ impl<Context> Decode<Context> for HeightOutcome {
         if next == ROUND_SIZE {
             first.size_next = Some(Decode::decode(decoder)?);
             next = Decode::decode(decoder)?;
+        }
+        if next == REJECTED {
+            (first.rejected, next) = Decode::decode(decoder)?;
         }
         first.lengths.squares = next;
         (first.audits, distrusted, first.reputation) = Decode::decode(decoder)?;

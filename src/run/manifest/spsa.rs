@@ -4,6 +4,7 @@ use serde::{Deserialize, Serialize};
 
 use super::check::{check_ranges, require};
 use super::{Manifest, ManifestError, MethodKind};
+use crate::aggregation::Rule;
 
 /// The size of the first rounds. Later ones follow the members' speed and links.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -18,6 +19,12 @@ pub struct Spsa {
 }
 
 impl Manifest {
+    /// Whether members [rate](crate::spsa::rating) each other's records. That is a part of SPSA's MoNNA.
+    pub fn has_ratings(&self) -> bool {
+        let is_monna = matches!(self.subspace.selection, Rule::Nna | Rule::Nnm);
+        self.spsa.is_some() && is_monna && self.subspace.overrides.rule.is_none()
+    }
+
     pub(super) fn check_spsa(&self) -> Result<(), ManifestError> {
         let Some(spsa) = self.spsa else { return Ok(()) };
         require!(

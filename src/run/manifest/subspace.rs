@@ -5,7 +5,7 @@ use smart_default::SmartDefault;
 
 use super::check::{ROWS_MAX, check_ranges, require};
 use super::{DataMode, Manifest, ManifestError, MethodKind};
-use crate::aggregation::{Aggregator, Rule};
+use crate::aggregation::{Aggregator, Opposition, Rule};
 use crate::consensus::roster::ROSTER_LEN_MAX;
 use crate::data::shard::Shards;
 use crate::model::direction::{Basis, PAGE_SLOTS, usual_shared_slots};
@@ -99,6 +99,8 @@ pub struct Overrides {
     pub rule: Option<&'static dyn Aggregator>,
     /// Whether large records stay unclipped, to show what an attack does without any defense.
     pub is_unclipped: bool,
+    /// Whether no member is left out, to show what a defense without mistakes would reach.
+    pub trusts_all: bool,
 }
 
 impl PartialEq for Overrides {
@@ -173,6 +175,9 @@ impl Manifest {
 
     /// The aggregation rule.
     pub fn rule(&self) -> &'static dyn Aggregator {
+        if self.has_ratings() {
+            return &Opposition;
+        }
         let named = || (self.ruleset().subspace.aggregator)(self.subspace.selection);
         self.subspace.overrides.rule.unwrap_or_else(named)
     }

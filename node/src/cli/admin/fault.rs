@@ -52,7 +52,17 @@ pub(crate) fn run(args: &FaultArgs) -> Result<u8> {
             "the node of {} has the fault {fault} now; `rumormill peers` at another node shows its weight",
             directory.display()
         ),
-        _ => say!("the node of {} is honest again", directory.display()),
+        _ => {
+            let members = super::peers::members_of(&directory).unwrap_or_default();
+            let cause = members.iter().find(|member| member.is_here).and_then(|own| own.cause);
+            let but = cause.map(|cause| {
+                format!(
+                    ", but {}. Stop it, and start a node with a new data directory",
+                    cause.reason()
+                )
+            });
+            say!("the node of {} is honest again{}", directory.display(), but.unwrap_or_default());
+        }
     }
     Ok(0)
 }

@@ -15,6 +15,7 @@ use rumormill::model::params::State;
 use rumormill::run::manifest::Manifest;
 use rumormill::sparse::job::{Job, LoopReport, Trained};
 use rumormill::sparse::member::Member;
+use rumormill::spsa::rating::job::{Probed, RatingJob};
 use rumormill::subspace::job::{Assignment, Trail};
 use rumormill::subspace::learning_rate::Distance;
 use tokio::sync::{mpsc, oneshot};
@@ -45,6 +46,8 @@ pub enum Measured {
     Distance(Distance),
     /// The validation loss ([`Learner::validate`]).
     Validated(Option<f64>),
+    /// What steps along records have saved ([`Learner::rate`]).
+    Rated(Probed),
 }
 
 /// A report on the present model.
@@ -73,6 +76,8 @@ pub struct Quality {
 pub trait Measurement: Send {
     /// See [`Learner::measure`].
     fn measure(&mut self, learner: &mut Learner, assignment: &Assignment) -> Vec<f64>;
+    /// See [`Learner::rate`].
+    fn rate(&mut self, job: &RatingJob) -> Probed;
     /// See [`Learner::train`].
     fn train(&mut self, learner: &mut Learner, job: &Job) -> Trained;
     /// See [`Learner::train_ahead`].
@@ -102,6 +107,7 @@ enum Computation {
     Measure(Assignment),
     Trail(Trail),
     Repeat(Assignment),
+    Rate(RatingJob),
     Distance,
     Validate(Vec<Change>),
     Rows(Arc<Vec<u32>>),
@@ -156,6 +162,11 @@ impl Trainer {
     /// Asks for the projected gradients of an assignment at the trailing model. They are true even if the node lies.
     pub fn repeat(&self, assignment: Assignment) {
         self.send(TrainerJob::Compute(Computation::Repeat(assignment)));
+    }
+
+    /// Asks for probes along whole records.
+    pub fn rate(&self, job: RatingJob) {
+        self.send(TrainerJob::Compute(Computation::Rate(job)));
     }
 
     /// Asks for the model's distance from the base model.
@@ -418,6 +429,12 @@ impl TrainerThread {
             Computation::Repeat(assignment) => {
                 let grads = learner.repeat(&assignment);
                 return Some(Measured::Gradients(assignment, grads));
+            }
+            Computation::Rate(job) => {
+                return Some(Measured::Rated(match &mut self.measurement {
+                    None => learner.rate(&job),
+                    Some(other) => other.rate(&job),
+                }));
             }
             Computation::Distance => return Some(Measured::Distance(learner.distance())),
             Computation::Validate(taken_back) => {

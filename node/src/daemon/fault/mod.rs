@@ -20,6 +20,7 @@ use rumormill::protocol::Protocol;
 use rumormill::protocol::message::Response;
 use rumormill::sparse::job::{Job, Trained};
 use rumormill::sparse::member::Member;
+use rumormill::spsa::rating::job::{Probed, RatingJob};
 use rumormill::subspace::job::{Assignment, SimulatedMember};
 use tracing::warn;
 
@@ -191,13 +192,12 @@ impl Faults {
             let shard = shards.as_ref()?.get(origin.index() % founders)?;
             Some(Arc::new(shard.clone()))
         };
-        let count = if lab.own_attack.is_some() { honest.len() } else { SIMULATED_MAX };
+        let is_cheap = protocol.manifest().spsa.is_some() && lab.spec.is_built_in();
+        let count = if lab.own_attack.is_some() || is_cheap { honest.len() } else { SIMULATED_MAX };
         let member = |&(origin, id)| SimulatedMember { id, rows: rows(origin), objective: None };
         let simulated = honest.iter().take(count).map(member);
-        let flipped = match attacker.lie.kind {
-            FaultKind::LabelFlip => Some(lab.flipped().map_err(|error| format!("{error:#}"))?),
-            _ => None,
-        };
+        let flipped = attacker.lie.kind.flips_labels().then(|| lab.flipped()).transpose();
+        let flipped = flipped.map_err(|error| format!("{error:#}"))?;
         Ok(ValueAttack {
             attacker,
             simulated: simulated.collect(),
@@ -214,6 +214,10 @@ impl Faults {
 impl Measurement for ValueAttack {
     fn measure(&mut self, learner: &mut Learner, assignment: &Assignment) -> Vec<f64> {
         ValueAttack::measure(self, learner, assignment)
+    }
+
+    fn rate(&mut self, job: &RatingJob) -> Probed {
+        ValueAttack::rate(self, job)
     }
 
     fn train(&mut self, learner: &mut Learner, job: &Job) -> Trained {

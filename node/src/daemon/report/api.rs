@@ -1,7 +1,9 @@
 //! Requests to a running node, and its answers.
 
 use libp2p::Multiaddr;
+use rumormill::base::id::Origin;
 use rumormill::fault::Fault;
+use rumormill::protocol::RunState;
 use rumormill_supervisor::{ScriptOrder, Standing, Stop};
 use serde::{Deserialize, Serialize};
 use tokio::sync::{mpsc, oneshot, watch};
@@ -153,9 +155,13 @@ pub struct MemberLine {
     pub is_here: bool,
     /// Whether it is a neighbor now.
     pub connected: bool,
-    /// Mean weight of its records in the rounds closed here, relative to the mean over all members.
+    /// The weight of its records in the last rounds, relative to the mean over all members. It is zero
+    /// while there is a `reason`.
     pub weight: Option<f64>,
-    /// Mean trust in the same rounds, in [−1, 1]; `None` if the aggregation rule does not compare members.
+    /// Why its records have no weight now, as the rest of a sentence after "because".
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub reason: Option<String>,
+    /// Mean trust in the rounds closed here, in [−1, 1]; `None` if the aggregation rule does not compare members.
     pub trust: Option<f64>,
     /// Correlation of its bytes with their repetitions by auditors; `None` while there are too few.
     pub audit_score: Option<f64>,
@@ -179,6 +185,26 @@ pub enum Cause {
 }
 
 rumormill::base::named!(Cause, "cause");
+
+impl Cause {
+    /// Why a member is excluded, if it is.
+    pub(crate) fn of(state: &RunState, origin: Origin) -> Option<Cause> {
+        if state.failed_audits().contains_key(&origin) {
+            return Some(Cause::Audits);
+        }
+        state.excluded().contains_key(&origin).then_some(Cause::Equivocation)
+    }
+
+    /// The rest of a sentence after "because".
+    pub(crate) fn reason(self) -> &'static str {
+        match self {
+            Cause::Audits => "it is excluded for good, after audits have found false values",
+            Cause::Equivocation => {
+                "it is excluded for good, after it has signed contradicting messages"
+            }
+        }
+    }
+}
 
 /// The status of a node.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]

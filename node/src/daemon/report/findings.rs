@@ -11,6 +11,7 @@ use rumormill::sparse::progress::{STRETCH_MAX, Stage};
 use serde::{Deserialize, Serialize};
 
 use crate::daemon::peers::names::Names;
+use crate::daemon::report::api::Cause;
 use crate::storage::identity::name_of;
 
 /// Speeds are compared over this number of steps of the fastest member. One with less than a part in `SLOW` of them brings no sure gain.
@@ -39,6 +40,9 @@ fn reason(finding: Finding) -> &'static str {
         Finding::Distrusted => {
             "its updates agree with the others' far less than these agree with each other"
         }
+        Finding::Useless => {
+            "most members have found that its updates do not help them, or lead away from all others"
+        }
         Finding::Opposed => "its updates undo what the others learn",
         Finding::Disagrees => "its updates and another member's differ widely in size or direction",
         Finding::Buffers => "its buffers, such as BatchNorm's statistics, are far from the others'",
@@ -52,7 +56,7 @@ fn causes(finding: Finding) -> &'static str {
         }
         Finding::Long => "another learning rate, schedule or optimizer",
         Finding::Disagrees => "another learning rate, schedule or optimizer, or wrong labels",
-        Finding::Distrusted | Finding::Opposed => {
+        Finding::Distrusted | Finding::Opposed | Finding::Useless => {
             "wrong labels, classes in another order, inputs that are prepared in another way, or a far slower machine. If the data are meant to differ so \
              much, make the run with --selection mean"
         }
@@ -60,6 +64,18 @@ fn causes(finding: Finding) -> &'static str {
             "inputs that are scaled in another way, or code that writes to the buffers"
         }
     }
+}
+
+/// Why a member's records have no weight now, if that is more than the chance of a round or two.
+pub(super) fn why_weightless(protocol: &Protocol, origin: Origin) -> Option<&'static str> {
+    let state = protocol.state();
+    if let Some(cause) = Cause::of(state, origin) {
+        return Some(cause.reason());
+    }
+    if protocol.manifest().sparse.is_none() && state.suspected().contains(&origin) {
+        return Some("its values do not match those of its auditors");
+    }
+    state.attendance_of(origin).lasting().filter(|finding| finding.leaves_out()).map(reason)
 }
 
 /// A few words for a table of members.
@@ -104,13 +120,13 @@ pub(super) fn lines(protocol: &Protocol, names: &Names) -> Vec<FindingLine> {
         let attended @ MemberAttendance { judged, flagged, .. } = state.attendance_of(origin);
         let finding = attended.named()?;
         let [judged, flagged] = [judged, flagged].map(|heights| rounds(protocol, heights));
-        let text = sentence(
-            protocol,
-            names,
-            member,
-            finding,
-            &format!("in {flagged} of its {judged} rounds"),
-        );
+        let when = format!("in {flagged} of its {judged} rounds");
+        let text = match Cause::of(state, origin) {
+            Some(cause) => {
+                format!("{} is left out {when}: {}", names.label(member), cause.reason())
+            }
+            None => sentence(protocol, names, member, finding, &when),
+        };
         Some(FindingLine {
             node: name_of(member),
             rounds: judged,
@@ -150,7 +166,10 @@ impl Told {
         held_out: Option<f64>,
     ) -> Vec<(String, bool)> {
         let (state, mut news) = (protocol.state(), Vec::new());
-        for (origin, member) in state.roster().ids() {
+        let excluded = state.excluded();
+        // An exclusion has its own message.
+        for (origin, member) in state.roster().ids().filter(|(own, _)| !excluded.contains_key(own))
+        {
             let (attended, told) = (state.attendance_of(origin), self.members.get(member).copied());
             match (attended.lasting(), told) {
                 (Some(finding), _) if told != Some((finding, true)) => {

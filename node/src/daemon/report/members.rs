@@ -76,7 +76,11 @@ impl MemberLine {
         let rounds = rounds.map(|rounds| format!("in {rounds} of its rounds"));
         match (self.excluded_from_round, self.cause) {
             (Some(round), Some(cause)) => format!("from round {round} on, by {cause}"),
-            _ if self.suspected => rounds.map(|rounds| rounds + "; ").unwrap_or_default() + "now",
+            _ if self.suspected || self.reason.is_some() => {
+                let why = self.reason.as_ref().map(|reason| format!(", because {reason}"));
+                let before = rounds.map(|rounds| rounds + "; ");
+                before.unwrap_or_default() + "now" + &why.unwrap_or_default()
+            }
             _ => rounds.unwrap_or("no".into()),
         }
     }

@@ -128,8 +128,12 @@ fn register_members(registry: &mut Registry, members: &[MemberLine]) {
         plain(Some(f64::from(u8::from(member.connected))))
     });
     let help =
-        "Mean weight of a member's records in closed rounds, relative to the mean of all members";
+        "Weight of a member's records in the last rounds, relative to the mean of all members";
     of_all(registry, "member_weight", help, &|member| plain(member.weight));
+    let help = "1 while a member's records have no weight, and the cause";
+    of_all(registry, "member_left_out", help, &|member| {
+        member.reason.as_ref().map(|reason| (1.0, Some(reason.clone())))
+    });
     let help = "Mean correlation of a member's values with the others'";
     of_all(registry, "member_trust", help, &|member| plain(member.trust));
     let help = "Correlation of a member's bytes with their repetitions by auditors";
@@ -168,6 +172,7 @@ mod tests {
             is_here: false,
             connected: true,
             weight: Some(0.25),
+            reason: Some(Cause::Audits.reason().into()),
             trust: None,
             audit_score: Some(-0.5),
             suspected: true,

@@ -1,6 +1,7 @@
 //! What the node reports about itself: its progress, its addresses, and the members' weights.
 
 use std::collections::BTreeSet;
+use std::collections::VecDeque;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
@@ -30,6 +31,9 @@ use crate::storage::disk::Disk;
 /// Time in which the names of new neighbors arrive.
 const NAMES_WAIT: Duration = Duration::from_secs(1);
 
+/// A member's present weight is its mean over this number of rounds, since a slow member skips some.
+const PRESENT_ROUNDS: usize = 8;
+
 /// What only reports need: progress, speed, weights and the metrics history.
 pub(crate) struct Reports {
     /// Loss and accuracy so far, if the node measures them.
@@ -54,6 +58,8 @@ pub(crate) struct Reports {
     pub(super) weights: Vec<f64>,
     pub(super) trust: Vec<f64>,
     pub(super) weighed: u64,
+    /// The weights of the last rounds in which any member had one.
+    last_weights: VecDeque<Vec<f64>>,
     /// When the user was last told that the node catches up.
     pub(super) told_catching_up: Option<Instant>,
     /// Whether the user was told that a node has asked for the run.
@@ -90,6 +96,7 @@ impl Reports {
             wait,
             moved: Instant::now(),
             weights: Vec::new(),
+            last_weights: VecDeque::new(),
             trust: Vec::new(),
             weighed: 0,
             observer: Observer::default(),
@@ -209,6 +216,22 @@ impl Reports {
             sums.iter_mut().zip(values).for_each(|(sum, value)| *sum += value);
         }
         self.weighed += 1;
+        if update.weights.iter().any(|weight| *weight > 0.0) {
+            self.last_weights.push_front(update.weights);
+            self.last_weights.truncate(PRESENT_ROUNDS);
+        }
+    }
+
+    /// Each member's weight in the last rounds, where an average member has 1.
+    pub(super) fn present_weights(&self) -> Vec<f64> {
+        let mut sums = vec![0.0; self.last_weights.iter().map(Vec::len).max().unwrap_or(0)];
+        for weights in &self.last_weights {
+            for (sum, weight) in sums.iter_mut().zip(weights) {
+                *sum += weight;
+            }
+        }
+        let usual = sums.iter().sum::<f64>() / sums.len() as f64;
+        sums.into_iter().map(|sum| sum / usual).collect()
     }
 }
 

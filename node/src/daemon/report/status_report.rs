@@ -159,31 +159,28 @@ impl Inspector<'_> {
     }
 
     fn member_lines(&self, line: &NodeSummary) -> Vec<MemberLine> {
-        let (state, NodeSummary { weights, trust, audit_scores, .. }) =
-            (self.protocol.state(), line);
-        let (failed, suspected) = (state.failed_audits(), state.suspected());
+        let NodeSummary { trust, audit_scores, .. } = line;
+        let state = self.protocol.state();
+        let suspected = state.suspected();
         // An honest record of the sparse method is left out now and then. That is no suspicion.
         let has_findings =
             self.protocol.manifest().sparse.is_some() && self.protocol.manifest().has_references();
-        let usual = weights.iter().sum::<f64>() / weights.len().max(1) as f64;
+        let weights = self.reports.present_weights();
         let member = |((origin, id), own): ((Origin, &NodeId), _)| {
             let excluded = line.excluded.iter().find(|(index, _)| *index == origin.index());
-            let cause =
-                if failed.contains_key(&origin) { Cause::Audits } else { Cause::Equivocation };
+            let reason = super::findings::why_weightless(self.protocol, origin);
             MemberLine {
                 own,
                 is_here: *id == self.protocol.id(),
                 connected: self.peers.links.contains_key(id),
-                weight: weights
-                    .get(origin.index())
-                    .filter(|_| usual > 0.0)
-                    .map(|mean| mean / usual),
+                weight: reason.map(|_| 0.0).or(weights.get(origin.index()).copied()),
+                reason: reason.map(String::from),
                 trust: trust.get(origin.index()).copied(),
                 audit_score: audit_scores[origin.index()],
                 suspected: suspected.contains(&origin)
                     && (!has_findings || state.attendance_of(origin).lasting().is_some()),
                 excluded_from_round: excluded.map(|(_, round)| *round),
-                cause: excluded.map(|_| cause),
+                cause: Cause::of(state, origin),
             }
         };
         state.roster().ids().zip(contributions(self.protocol, self.names)).map(member).collect()

@@ -4,8 +4,8 @@ use std::sync::Arc;
 
 use super::records::{Records, weightless};
 use super::references::{self, Heard};
-use super::spsa;
 use super::verdicts::{self, Audited};
+use super::{rating, spsa};
 use crate::aggregation::Reputation;
 use crate::base::id::{Height, Origin};
 use crate::consensus::ledger::{Ledger, SegmentLimits};
@@ -22,7 +22,8 @@ use crate::run::guard;
 use crate::run::manifest::Manifest;
 use crate::run::stopping::{Report, Stopping};
 use crate::spsa::lb8;
-use crate::spsa::size::{RoundPlan, RoundSize};
+use crate::spsa::rating::ballot::Ballot;
+use crate::spsa::size::RoundPlan;
 use crate::spsa::update::RoundUpdate;
 use crate::subspace::audit::{self, Sample, Watch};
 use crate::subspace::black_box::Search;
@@ -48,10 +49,10 @@ const SEARCH_OCTAVES: i32 = 8;
 
 const _: () = assert!(audit::WINDOW <= REMEMBERED_MIN, "verdicts follow from remembered audits");
 
-/// Number of bytes in a member's report before its [`Report`]: on the learning rate, and on the size of rounds.
+/// Number of bytes in a member's report before its [`Report`]: on the learning rate, on the size of rounds, and its ballot.
 fn before_loss(manifest: &Manifest) -> usize {
     if manifest.spsa.is_some() {
-        return 1 + RoundSize::LEN;
+        return rating::BALLOT_START + if manifest.has_ratings() { Ballot::LEN } else { 0 };
     }
     if manifest.has_local_steps() { 1 + pace::REPORT_LEN } else { 1 }
 }
@@ -167,6 +168,7 @@ impl MethodRules for ProjectedRules {
             duty,
             suspected,
             spsa,
+            rejected: before.map(|own| own.rejected.clone()).unwrap_or_default(),
             twins: match before {
                 Some(before) => before.search.as_deref().map(Search::twins),
                 None => Search::first(manifest).as_ref().map(Search::twins),
@@ -262,7 +264,8 @@ pub(super) fn conclude(
         search: search.clone(),
         size_next: spsa::next_size(manifest, records, &reports),
         watch: Watch::default(),
-        reputation: reputation(records, updates),
+        rejected: rating::rejected(manifest, records),
+        reputation: reputation(manifest, records, updates),
     };
     let (exclusions, distrusted) = verdicts::judge(manifest, state, &mut own, rollback);
     let mut update = Vec::new();
@@ -421,8 +424,15 @@ fn median_report(state: &RunState, manifest: &Manifest, reports: &[&[u8]]) -> Re
     state.agreed_report(manifest, &known, manifest.faulty_of(reports.len()))
 }
 
-/// How members agreed with each other in all rounds up to this height.
-fn reputation(records: Records<'_>, updates: &[(u64, Arc<RoundUpdate>)]) -> Reputation {
+/// How members agreed with each other in all rounds up to this height. Ratings replace that.
+fn reputation(
+    manifest: &Manifest,
+    records: Records<'_>,
+    updates: &[(u64, Arc<RoundUpdate>)],
+) -> Reputation {
+    if manifest.has_ratings() {
+        return Reputation::default();
+    }
     let before = records.state.last().map(HeightOutcome::subspace);
     let mut reputation = before.map(|own| own.reputation.clone()).unwrap_or_default();
     let weightless = weightless(records.state, records.settings);

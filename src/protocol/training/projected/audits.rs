@@ -2,7 +2,7 @@
 //!
 //! A member's own audits are in the *report* that follows its records of a height. The report begins with one byte on
 //! the learning rate ([`crate::subspace::learning_rate`]), and with local steps two bytes on the pace ([`crate::subspace::pace`]).
-//! SPSA has three on the [size of rounds](crate::spsa::size) instead. A run that can end
+//! SPSA has three on the [size of rounds](crate::spsa::size) instead, and sixteen with its [ratings](crate::spsa::rating). A run that can end
 //! early has eight bytes on that ([`crate::run::stopping`]). Then come the seed of the audits and the bytes that they found.
 
 use super::ProjectedTraining;

@@ -6,7 +6,7 @@ use crate::base::id::Round;
 use crate::base::time::Time;
 use crate::protocol::deciding::Deciding;
 use crate::protocol::run::Run;
-use crate::subspace::job::PageChange;
+use crate::spsa::update::PageChange;
 
 /// A node takes the others' time if its own report was this part of the limit ahead. It has waited while they were away.
 const AHEAD_MAX: f64 = 0.2;

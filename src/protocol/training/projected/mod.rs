@@ -4,7 +4,7 @@
 //! become an update. They share the rest.
 //!
 //! `worker` chooses the next assignment, and `own` signs its records. `closing` says when a round ends, and `rounds` turns its
-//! records into coefficients. `completing` says when this node is done with a height. `audits` repeats the assignments of others.
+//! records into coefficients. `completing` says when this node is done with a height. `audits` repeats the assignments of others, and `rating` probes along their records.
 //! `ending` has this node's part in an early end. `agreed` and `verdicts` have what all nodes conclude from the `records` of a height.
 //! `references` says which records count while members are away. `searching` adapts the probes of a black box, and `freshness`
 //! lets them begin at the newest point.
@@ -16,6 +16,7 @@ mod completing;
 mod ending;
 mod freshness;
 mod own;
+mod rating;
 mod records;
 mod references;
 mod rounds;
@@ -40,6 +41,7 @@ pub(super) use agreed::ProjectedRules;
 use closing::Closing;
 use ending::Stopwatch;
 use own::OwnHeight;
+use rating::Rater;
 use records::Records;
 use rounds::Rounds;
 use worker::Worker;
@@ -49,6 +51,7 @@ pub(super) struct ProjectedTraining {
     rounds: Rounds,
     closing: Closing,
     worker: Worker,
+    rater: Option<Rater>,
     stopwatch: Stopwatch,
     /// This node's part in the open heights.
     own: BTreeMap<u64, OwnHeight>,
@@ -65,6 +68,7 @@ impl ProjectedTraining {
             rounds: Rounds::new(&run.rules.manifest),
             closing: Closing::default(),
             worker: Worker::new(run),
+            rater: Rater::new(run),
             stopwatch: Stopwatch::default(),
             own: BTreeMap::new(),
             convicted: BTreeMap::new(),
@@ -163,6 +167,7 @@ impl Method for ProjectedTraining {
             }
             Notice::Input(Input::Distance(distance)) => self.on_distance(run, deciding, distance),
             Notice::Input(Input::Validated(loss)) => self.on_validated(loss),
+            Notice::Input(Input::Rated(probed)) => self.on_rated(&probed, now),
             Notice::Input(Input::StopMeasuring) => self.worker.is_on = false,
             Notice::Input(_) => {}
             Notice::Started => self.closing.since = now,

@@ -121,14 +121,15 @@ impl<'a> Records<'a> {
         let weightless = weightless(self.state, self.settings);
         let origins =
             (0..self.settings.roster_len as u16).map(Origin).filter(move |origin| counts(*origin));
-        origins.filter(move |origin| weightless.binary_search(origin).is_err()).filter_map(
-            move |origin| {
-                // A certificate does not cover empty segments, so only some nodes hold them.
-                let segment =
-                    self.ledger.segment(origin).filter(|segment| !segment.bytes.is_empty())?;
-                segment.bytes.get(segment.records(self.settings.limits)..)
-            },
-        )
+        let origins = origins.filter(move |origin| weightless.binary_search(origin).is_err());
+        origins.filter_map(move |origin| self.report(origin))
+    }
+
+    /// What follows the records of a member, if it has sent something.
+    pub(super) fn report(&self, origin: Origin) -> Option<&'a [u8]> {
+        // A certificate does not cover empty segments, so only some nodes hold them.
+        let segment = self.ledger.segment(origin).filter(|segment| !segment.bytes.is_empty())?;
+        segment.bytes.get(segment.records(self.settings.limits)..)
     }
 
     /// The decoded records of a round, without twins and those that have no weight.

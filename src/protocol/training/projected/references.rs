@@ -95,7 +95,12 @@ pub(super) fn attendance(
         let sent = judged().filter(|(within, _)| records.has_values(*within, origin));
         let weights = sent.filter_map(|(_, (_, update))| update.weights.get(origin.index()));
         if let Some(most) = weights.copied().reduce(f64::max) {
-            attended.note((most == 0.0).then_some(Finding::Distrusted));
+            let finding = match records.settings.subspace().rejected.contains(&origin) {
+                true => Finding::Useless,
+                false if manifest.has_ratings() => Finding::Opposed,
+                false => Finding::Distrusted,
+            };
+            attended.note((most == 0.0).then_some(finding));
         }
     }
     // Members without weight cannot use up the run while the others pause.

@@ -24,8 +24,7 @@ use crate::protocol::{Event, Output, Rules};
 use crate::run::guard::Rollback;
 use crate::run::manifest::Manifest;
 use crate::spsa::aggregation::{Candidates, choose};
-use crate::spsa::update::RoundUpdate;
-use crate::subspace::job::PageChange;
+use crate::spsa::update::{PageChange, RoundUpdate};
 use crate::subspace::outer_momentum::{MOMENTUM_ROUNDS, momentum_factor};
 use crate::subspace::round::{SlotOrder, mean_update, round_update};
 
@@ -328,6 +327,7 @@ impl ProjectedTraining {
             faulty,
             excluded: &excluded,
             reputation: &settings.subspace().reputation,
+            rejected: &settings.subspace().rejected,
         };
         let Some(values) = window.last() else { return Some(RoundUpdate::default()) };
         let mut choice = choose(manifest, &window, candidates);

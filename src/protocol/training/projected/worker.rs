@@ -5,6 +5,7 @@
 
 use super::agreed::{lengths_after, with_update};
 use super::freshness::Wait;
+use super::rating::Rating;
 use super::{ProjectedTraining, subspace};
 use crate::base::clock::PoissonClock;
 use crate::base::id::Round;
@@ -15,8 +16,9 @@ use crate::protocol::deciding::Deciding;
 use crate::protocol::run::Run;
 use crate::protocol::{Event, Output};
 use crate::spsa::lb8;
+use crate::spsa::update::PageChange;
 use crate::spsa::worker::Prober;
-use crate::subspace::job::{Assignment, PageChange};
+use crate::subspace::job::Assignment;
 use crate::subspace::learning_rate::{self, Distance, Path};
 use crate::subspace::outer_momentum::CARRIED;
 use crate::subspace::projected_gradient::Gradient;
@@ -27,6 +29,7 @@ use crate::subspace::{black_box, pace};
 pub(super) enum Job {
     Measure(Assignment),
     Repeat(Assignment),
+    Rate(Rating),
     Distance,
     Validate(Vec<PageChange>),
 }
@@ -168,6 +171,7 @@ impl ProjectedTraining {
                 out.push(match &task {
                     Job::Measure(assignment) => Output::Measure(assignment.clone()),
                     Job::Repeat(assignment) => Output::Repeat(assignment.clone()),
+                    Job::Rate(rating) => Output::Rate(rating.job.clone()),
                     Job::Distance => Output::Distance,
                     Job::Validate(changes) => Output::Validate(Change::all(changes.clone())),
                 });
@@ -240,6 +244,10 @@ impl ProjectedTraining {
             let has_time = !self.is_overdue(run) && !run.follows;
             if has_time && let Some(changes) = self.claim_validation(run, height) {
                 return Ok(Job::Validate(changes));
+            }
+            let is_between_records = has_time && self.worker.position == 0;
+            if is_between_records && let Some(rating) = self.next_rating(run, deciding, now) {
+                return Ok(Job::Rate(rating));
             }
             if self.worker.due.is_some() {
                 return Err(None);

@@ -1,0 +1,123 @@
+//! MoNNA for SPSA: the mean of all members, except those whose momenta most others oppose.
+//!
+//! A probe is mostly noise, and liars that copy the noise of some honest members become their nearest
+//! neighbors. So nearness alone earns nothing here, and nobody is left out only because others are
+//! nearer. A member is judged by its median neighbor, which liars cannot choose:
+//!
+//! ```text
+//! cos_ij  = cosine of the momenta of i and j, over the slots that they share
+//! score_i = the median of cos_ij; more than half of the others, and more than f, are no nearer
+//! i is left out if  score_i < −chance  and  score_i < the usual score − margin
+//! ```
+//!
+//! This acts within a few rounds on plain lies. [Ratings](crate::spsa::rating) find the others.
+
+use super::sums::Window;
+use super::trust::AVERAGING_CLIP;
+use super::{Aggregator, Choice, Momenta, upper_median};
+
+/// The standard deviation of the cosine of two unrelated minibatches' gradients. More slots do not lower it.
+const MINIBATCH_DEVIATION: f64 = 0.25;
+
+/// Members with unlike rows oppose each other a little. A liar does so by this much more than is usual.
+const MARGIN: f64 = 0.15;
+
+/// Momentum, and averaging with the neighbors that most members accept.
+pub struct Opposition;
+
+impl Aggregator for Opposition {
+    fn uses_window(&self) -> bool {
+        true
+    }
+
+    fn clip(&self) -> Option<f64> {
+        Some(AVERAGING_CLIP)
+    }
+
+    fn choose(&self, momenta: &Momenta<'_>, faulty: usize) -> Choice {
+        let window = Window::new(momenta);
+        let members = window.members();
+        let mut trust = vec![0.0; window.origins];
+        let mut opposed = Vec::new();
+        for &member in &members {
+            let Some(neighbor) = median_neighbor(&window, member, &members, faulty) else {
+                continue;
+            };
+            trust[member] = window.correlation(member, neighbor);
+            let rounds = momenta.rounds_of(member).min(momenta.rounds_of(neighbor));
+            let slots = window.slots[member * window.origins + neighbor];
+            let chance = (MINIBATCH_DEVIATION * MINIBATCH_DEVIATION / rounds + 1.0 / slots).sqrt();
+            if trust[member] < -chance {
+                opposed.push(member);
+            }
+        }
+        let usual = upper_median(members.iter().map(|&member| trust[member])).unwrap_or(0.0);
+        opposed.retain(|&member| trust[member] < usual - MARGIN);
+        opposed.sort_by(|&a, &b| trust[a].total_cmp(&trust[b]));
+        // Members that are away cannot outvote anybody.
+        opposed.truncate(faulty.min(members.len().saturating_sub(1) / 2));
+        let mut weights = vec![0.0; window.origins];
+        for member in members {
+            weights[member] = if opposed.contains(&member) { 0.0 } else { 1.0 };
+        }
+        Choice { weights, trust }
+    }
+}
+
+/// The member that is nearer than half of the others, and than `faulty` of them. `None` if the member
+/// shares slots with too few.
+fn median_neighbor(
+    window: &Window,
+    member: usize,
+    members: &[usize],
+    faulty: usize,
+) -> Option<usize> {
+    let shares = |other: &usize| window.slots[member * window.origins + other] > 0.0;
+    let met = members.iter().copied().filter(|other| *other != member && shares(other));
+    let mut met = Vec::from_iter(met.map(|other| (window.correlation(member, other), other)));
+    met.sort_by(|a, b| a.0.total_cmp(&b.0));
+    // In a large run, a member meets only some of the others. They stand for all.
+    let liars = faulty * met.len() / (members.len() - 1).max(1);
+    Some(met.get(liars.max(met.len() / 2))?.1)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::tests::{gradient, momenta, round};
+    use super::*;
+
+    /// The weights of five honest members and two that send a `lie` of the honest values, after ten rounds.
+    fn weights(seed: u64, noise: f64, lie: fn(&[f64], f64) -> f64) -> Vec<f64> {
+        let of_round = |number| {
+            let mut values = gradient(7, noise, 10 * seed + number);
+            for slot in &mut values {
+                let (honest, liars) = slot.split_at_mut(5);
+                for own in liars {
+                    *own = lie(honest, *own);
+                }
+            }
+            round(&Vec::from_iter(values.iter().map(Vec::as_slice)))
+        };
+        let rounds = Vec::from_iter((0..10).map(of_round));
+        Opposition.choose(&momenta(&Vec::from_iter(&rounds), 7), 2).weights
+    }
+
+    #[test]
+    fn members_that_flip_their_signs_get_no_weight() {
+        for seed in 0..10 {
+            assert_eq!(weights(seed, 1.5, |_, own| -own), [1.0, 1.0, 1.0, 1.0, 1.0, 0.0, 0.0]);
+        }
+    }
+
+    #[test]
+    fn liars_that_copy_some_members_and_oppose_the_others_take_no_honest_weight() {
+        let lies: [fn(&[f64], f64) -> f64; 3] = [
+            |_, own| own,
+            |honest, _| honest[..3].iter().sum::<f64>() - 2.7 * (honest[3] + honest[4]),
+            |honest, _| honest[1..].iter().sum::<f64>() - 4.0 * honest[0],
+        ];
+        for (seed, lie) in (0..10).flat_map(|seed| lies.map(|lie| (seed, lie))) {
+            assert_eq!(weights(seed, 4.0, lie)[..5], [1.0; 5], "seed {seed}");
+        }
+    }
+}

@@ -1,0 +1,71 @@
+//! Lies that are made against the defense. Each needs the honest members' whole records.
+//!
+//! `H` has a row for each honest member, `μ` is their mean, and `k` is the factor of the lie. There
+//! are `f` liars. All lies are loud, so that clipping leaves them the usual length.
+//!
+//! ```text
+//! clique     mean(H[f..]) − k · mean(H[..f])    copies the noise of most, and subtracts the gradient
+//! mirror     a part of H[f..] − k · H[place]    each liar reverses one honest member
+//! push       k · μ + a steady push              along the gradient of flipped labels
+//! inflate    k · μ + a steady push              along a fixed direction
+//! shrink     k · μ + a steady push              towards weights of zero
+//! rattle     k · μ + the honest members' noise  where the loss is most curved
+//! ```
+
+use super::FaultKind;
+use super::value::Lie;
+
+/// Makes a lie longer than any honest record.
+const LOUD: f64 = 5.0;
+
+impl Lie {
+    /// Whether [`Lie::adapt`] makes this lie.
+    pub fn is_adaptive(self) -> bool {
+        (FaultKind::Clique..=FaultKind::Rattle).contains(&self.kind)
+    }
+
+    /// The numbers that one of `faulty` liars sends. `honest` has at least one row, and `aim` is as
+    /// long as a row. It is where a steady push leads.
+    pub fn adapt(self, honest: &[Vec<f64>], aim: &[f64], faulty: usize) -> Vec<f64> {
+        let (opposed, copied) = honest.split_at(faulty.min(honest.len() - 1).max(1));
+        let mean_of = |rows: &[Vec<f64>]| mean(rows, aim.len());
+        let lie = match self.kind {
+            FaultKind::Clique => mix(1.0, &mean_of(copied), -self.factor, &mean_of(opposed)),
+            FaultKind::Mirror => {
+                let count = copied.len() as f64;
+                let part = 0.2 * count / (count / 3.0).max(1.0).sqrt();
+                mix(part, &mean_of(copied), -self.factor, &opposed[self.place % opposed.len()])
+            }
+            FaultKind::Rattle => {
+                let noise = mix(1.0, &mean_of(copied), -1.0, &mean_of(opposed));
+                self.beside_mean(honest, &noise)
+            }
+            _ => self.beside_mean(honest, aim),
+        };
+        lie.into_iter().map(|value| LOUD * value).collect()
+    }
+
+    /// Helps just enough, and spends the rest of its length along `aim`, at right angles to the mean.
+    fn beside_mean(self, honest: &[Vec<f64>], aim: &[f64]) -> Vec<f64> {
+        let mean = mean(honest, aim.len());
+        let along = dot(aim, &mean) / dot(&mean, &mean).max(f64::MIN_POSITIVE);
+        let aside = mix(1.0, aim, -along, &mean);
+        let usual =
+            honest.iter().map(|row| dot(row, row).sqrt()).sum::<f64>() / honest.len() as f64;
+        mix(self.factor, &mean, usual / dot(&aside, &aside).sqrt().max(1e-100), &aside)
+    }
+}
+
+/// The mean of rows with this length. Zeros if there are none.
+fn mean(rows: &[Vec<f64>], len: usize) -> Vec<f64> {
+    let share = 1.0 / rows.len().max(1) as f64;
+    rows.iter().fold(vec![0.0; len], |sum, row| mix(1.0, &sum, share, row))
+}
+
+fn mix(a: f64, first: &[f64], b: f64, second: &[f64]) -> Vec<f64> {
+    first.iter().zip(second).map(|(first, second)| a * first + b * second).collect()
+}
+
+fn dot(a: &[f64], b: &[f64]) -> f64 {
+    a.iter().zip(b).map(|(a, b)| a * b).sum()
+}

@@ -1,0 +1,186 @@
+//! Long momenta: where each member's records lead over many rounds.
+//!
+//! A liar can pay for a steady push with a good estimate of the gradient. No single record then does
+//! harm, but their sum does. The directions change in each round, so only the parameters show that.
+//!
+//! ```text
+//! momentum_i = fading sum of (i's records of a height − the mean ones), as a sketch of the parameters
+//! excess_i   = |momentum_i|² − noise_i,      noise_i = what unrelated heights would add up to
+//! object if  excess_i > 0.15 · noise_i + 3 · the median excess
+//! ```
+//!
+//! With unlike rows, honest members pull their own way, too. A rater that finds that makes no such objection.
+
+use std::collections::BTreeMap;
+
+use super::median;
+use crate::base::id::{NodeId, Slot};
+use crate::model::direction::{BLOCK_PARAMETERS, PAGE_SLOTS, Page};
+use crate::model::hadamard;
+
+/// The numbers of a sketch. They keep a length to within a few percent.
+const SKETCH_LEN: usize = 2048;
+
+/// What remains of a momentum when a height is added.
+const DECAY: f32 = 0.97;
+
+/// The excess that a member may have: as a part of its noise, and as a multiple of the median one.
+const NOISE_SHARE: f64 = 0.15;
+const USUAL_FACTOR: f64 = 3.0;
+
+/// Adds up parameters with secret signs, so that no liar can hide a push from the sums.
+pub(crate) struct Sketcher {
+    /// The sums of the page's signs times the secret ones, for each place in a period.
+    folded: Vec<f32>,
+}
+
+impl Sketcher {
+    /// For the directions of a `page`, in a model with this number of parameters.
+    pub(crate) fn new(page: &Page, secret: &Page, parameters: usize) -> Sketcher {
+        let mut folded = vec![0.0; PAGE_SLOTS];
+        for (period, first) in (0..).zip((0..parameters).step_by(PAGE_SLOTS)) {
+            let signs = [page.signs(period), secret.signs(period)];
+            for (place, sum) in folded.iter_mut().enumerate().take(parameters - first) {
+                let [own, secret] =
+                    signs.each_ref().map(|all| all[place / BLOCK_PARAMETERS][place % 16]);
+                let bit = (own ^ secret) >> (31 - place % BLOCK_PARAMETERS / 16) & 1;
+                *sum += 1.0 - 2.0 * bit as f32;
+            }
+        }
+        Sketcher { folded }
+    }
+
+    /// Adds the sketch of the page's directions, times these values by slot.
+    pub(crate) fn add(&self, values: &[(Slot, f32)], sketch: &mut Vec<f32>) {
+        let mut period = vec![0.0; PAGE_SLOTS];
+        for (slot, value) in values {
+            period[slot.0 as usize % PAGE_SLOTS] = *value;
+        }
+        hadamard::transform_floats(&mut period);
+        sketch.resize(SKETCH_LEN, 0.0);
+        for (place, (value, sign)) in period.iter().zip(&self.folded).enumerate() {
+            sketch[place % SKETCH_LEN] += value * sign;
+        }
+    }
+}
+
+/// A member's records of a height.
+pub(crate) struct Sketched<'a> {
+    pub(crate) member: NodeId,
+    /// The number of their values.
+    pub(crate) values: usize,
+    pub(crate) sketch: &'a [f32],
+}
+
+#[derive(Clone, Default)]
+struct Momentum {
+    sum: Vec<f32>,
+    noise: f64,
+}
+
+impl Momentum {
+    fn add(&mut self, records: impl Iterator<Item = f32>) {
+        self.noise *= f64::from(DECAY * DECAY);
+        self.sum.resize(SKETCH_LEN, 0.0);
+        for (sum, value) in self.sum.iter_mut().zip(records) {
+            *sum = DECAY * *sum + value;
+            self.noise += f64::from(value).powi(2);
+        }
+    }
+
+    fn excess(&self) -> f64 {
+        self.sum.iter().map(|value| f64::from(*value).powi(2)).sum::<f64>() - self.noise
+    }
+}
+
+/// The momenta that one rater keeps.
+#[derive(Default)]
+pub(crate) struct Drifts {
+    momenta: BTreeMap<NodeId, Momentum>,
+}
+
+impl Drifts {
+    /// Adds the records of a height. The mean leaves out the `faulty` members with the most excess
+    /// so far. Otherwise, a push would make all others seem to drift the opposite way.
+    pub(crate) fn add(&mut self, all: &[Sketched<'_>], faulty: usize) {
+        let excess =
+            |own: &Sketched<'_>| self.momenta.get(&own.member).map_or(0.0, Momentum::excess);
+        let mut calm = Vec::from_iter(all.iter().map(|own| (excess(own), own)));
+        calm.sort_by(|a, b| a.0.total_cmp(&b.0));
+        calm.truncate(all.len().saturating_sub(faulty).max(all.len() / 2 + 1));
+        let values: usize = calm.iter().map(|(_, own)| own.values).sum();
+        let mut mean = vec![0.0; SKETCH_LEN];
+        for (_, own) in calm {
+            for (mean, value) in mean.iter_mut().zip(own.sketch) {
+                *mean += value / values as f32;
+            }
+        }
+        for own in all {
+            let centered = |(value, mean): (&f32, &f32)| value - own.values as f32 * mean;
+            let momentum = self.momenta.entry(own.member).or_default();
+            momentum.add(own.sketch.iter().zip(&mean).map(centered));
+        }
+    }
+
+    /// Forgets the members that `keeps` refuses.
+    pub(crate) fn keep(&mut self, keeps: impl Fn(&NodeId) -> bool) {
+        self.momenta.retain(|member, _| keeps(member));
+    }
+
+    /// The members whose records lead away from those of the others.
+    pub(crate) fn drifting(&self) -> Vec<NodeId> {
+        if self.momenta.is_empty() {
+            return Vec::new();
+        }
+        let usual = median(self.momenta.values().map(Momentum::excess)).max(0.0);
+        let drifts = |own: &Momentum| own.excess() > NOISE_SHARE * own.noise + USUAL_FACTOR * usual;
+        self.momenta.iter().filter(|(_, own)| drifts(own)).map(|(member, _)| *member).collect()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::base::id::{Round, RunId};
+    use crate::base::sample::KeyedRng;
+
+    #[test]
+    fn a_sketch_is_the_sum_of_the_parameters_with_secret_signs() {
+        let [page, secret] = [1, 2].map(|key| Page::new(&RunId([key; 32]), Round(3), 0));
+        let values = [(Slot(5), 2.0), (Slot(4000), -1.0)];
+        let mut sketch = Vec::new();
+        Sketcher::new(&page, &secret, 5000).add(&values, &mut sketch);
+        let mut plain = vec![0.0; SKETCH_LEN];
+        for parameter in 0..5000 {
+            for (slot, value) in values {
+                let sign =
+                    page.direction(slot.0).sign(parameter) * secret.direction(0).sign(parameter);
+                plain[parameter as usize % SKETCH_LEN] += value * f32::from(sign);
+            }
+        }
+        assert_eq!(sketch, plain);
+    }
+
+    #[test]
+    fn only_members_with_a_steady_push_drift() {
+        for (push, expected) in [(0.0, &[][..]), (0.3, &[5, 6])] {
+            let mut rng = KeyedRng::from_seed("test", 1, 0);
+            let mut drifts = Drifts::default();
+            for _ in 0..20 {
+                // All members share a steady gradient.
+                let mut sketch = |member: u8| {
+                    let steady = 0.5 + if member < 5 { 0.0 } else { push };
+                    Vec::from_iter((0..SKETCH_LEN).map(|_| steady + rng.symmetric(2.0)))
+                };
+                let sketches = Vec::from_iter((0..7).map(&mut sketch));
+                let all = (0..).zip(&sketches).map(|(member, sketch)| Sketched {
+                    member: NodeId([member; 32]),
+                    values: 96,
+                    sketch,
+                });
+                drifts.add(&Vec::from_iter(all), 2);
+            }
+            assert_eq!(Vec::from_iter(drifts.drifting().iter().map(|own| own.0[0])), expected);
+        }
+    }
+}

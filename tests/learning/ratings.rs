@@ -1,0 +1,93 @@
+//! The defense of SPSA against liars that know it. Members have private shards, and there are no audits.
+
+use std::sync::Arc;
+
+use rumormill::aggregation::Opposition;
+use rumormill::base::id::{Origin, Round};
+use rumormill::base::time::Time;
+use rumormill::fault::value_attack::OwnAttack;
+use rumormill::run::attendance::MemberAttendance;
+use rumormill_node::study::simulated::{Network, network};
+use rumormill_simulator::network::Action;
+
+use super::spsa::{accuracy, finished, plan};
+
+const SEVEN: &str = "--nodes 7 --shards iid --rounds 200";
+
+/// The rounds in which each member was left out.
+fn left_out(network: &Network) -> Vec<u64> {
+    let credits = network.protocol(0).state().credits(&network.manifest);
+    credits.iter().map(|credit| credit.left_out).collect()
+}
+
+fn attendance(network: &Network, member: u16) -> MemberAttendance {
+    network.protocol(0).state().attendance_of(Origin(member))
+}
+
+#[test]
+#[ignore = "longer: takes a few seconds"]
+fn ratings_find_a_clique_that_momenta_do_not_show() {
+    let mut plan = plan(&format!("{SEVEN} --probes 96 --faulty 2:clique"));
+    let rated = finished(&plan, |_| ());
+    plan.prepared.manifest.subspace.overrides.rule = Some(&Opposition);
+    let unrated = finished(&plan, |_| ());
+    let scores = [&rated, &unrated].map(accuracy);
+    assert!(scores[0] > scores[1] + 0.03, "{scores:?}");
+    let rounds = left_out(&rated);
+    assert!(rounds[..5] == [0; 5] && rounds[5..].iter().all(|own| *own > 100), "{rounds:?}");
+    let stats = rated.protocol(0).stats();
+    let share = stats.rating.as_secs_f64() / stats.running.as_secs_f64();
+    assert!(share > 0.0 && share < 0.1, "{share}");
+}
+
+#[test]
+#[ignore = "longer: takes a few seconds"]
+fn a_steady_push_is_found_although_each_record_helps() {
+    let network = finished(&plan(&format!("{SEVEN} --batch 128 --faulty 2:inflate")), |_| ());
+    let rounds = left_out(&network);
+    assert!(rounds[..5] == [0; 5] && rounds[5..].iter().all(|own| *own > 140), "{rounds:?}");
+}
+
+#[test]
+#[ignore = "longer: takes a few seconds"]
+fn honest_members_count_even_if_they_are_slow_or_late() {
+    let plan = plan(&format!("{SEVEN} --family complete --model softmax --batch 64"));
+    let network = finished(&plan, |network| {
+        network.nodes[5].pass_time.0 *= 30;
+        network.plan(Time::from_millis(20), Action::Crash { node: 6, lost_tail: 0 });
+        network.plan(Time::from_millis(400), Action::Start(6));
+    });
+    assert!(left_out(&network).iter().all(|rounds| *rounds <= 2), "{:?}", left_out(&network));
+    for member in 0..7 {
+        let attended = attendance(&network, member);
+        assert!(attended.judged > 0 && attended.named().is_none(), "{member}: {attended:?}");
+    }
+}
+
+/// Sends an honest member's values, and their opposite in heights 10 to 19.
+struct Interlude;
+
+impl OwnAttack for Interlude {
+    fn forge(&self, honest: &[Vec<f64>], round: Round) -> Vec<f64> {
+        let sign = if (80..160).contains(&round.0) { -1.0 } else { 1.0 };
+        honest[0].iter().map(|value| sign * value).collect()
+    }
+}
+
+#[test]
+#[ignore = "longer: takes a few seconds"]
+fn a_member_that_turns_is_named_within_eight_heights_and_counts_again_afterwards() {
+    let mut plan = plan("--nodes 7 --shards iid --rounds 280 --probes 96 --faulty 1:sign-flip");
+    plan.own_attacks.insert(6, Arc::new(Interlude));
+    let mut network = network(&plan).unwrap();
+    let mut after = |heights| {
+        while network.protocol(0).certified() < heights {
+            assert!(network.now < Time::from_millis(60_000));
+            network.run(network.now + Time::from_millis(5));
+        }
+        attendance(&network, 6)
+    };
+    assert_eq!(after(10).flagged, 0);
+    assert!(after(18).lasting().is_some());
+    assert!(!after(32).is_left_out());
+}
