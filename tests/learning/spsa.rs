@@ -52,9 +52,9 @@ fn signed(network: &Network, node: usize) -> Vec<&[u16]> {
     counts
 }
 
-/// The length of a node's longest record in its last height.
+/// The length of a node's longest record in the last height that has one.
 fn last_record(network: &Network, node: usize) -> u16 {
-    *signed(network, node).last().unwrap().iter().max().unwrap()
+    *signed(network, node).iter().rev().find_map(|counts| counts.iter().max()).unwrap()
 }
 
 #[test]
@@ -62,7 +62,7 @@ fn last_record(network: &Network, node: usize) -> u16 {
 fn spsa_on_a_ring_from_a_petgraph_file_withstands_liars_only_with_its_defenses() {
     let home = Home::new();
     home.run("topology generate ring --nodes 7 --out ring.json", 0);
-    let flags = "--method spsa --topology ring.json --model softmax --batch 64 --rounds 120 \
+    let flags = "--method spsa --topology ring.json --model softmax --batch 64 --rounds 120 --probes 96 \
                  --faulty 2:scaled-sign-flip";
     let defended = simulate(&home, flags);
     let open = simulate(&home, &format!("{flags} --selection mean --audits 0"));

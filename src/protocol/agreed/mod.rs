@@ -37,7 +37,7 @@ pub(super) struct HeightSettings {
 /// A method's part of [`HeightSettings`].
 #[derive(Clone, Debug)]
 pub(super) enum MethodSettings {
-    Subspace(SubspaceSettings),
+    Subspace(Box<SubspaceSettings>),
     Sparse(SparseSettings),
 }
 

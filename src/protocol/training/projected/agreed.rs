@@ -159,7 +159,7 @@ impl MethodRules for ProjectedRules {
             quotas[origin.index()] = most as u32;
         }
         let stopping = common.and_then(|outcome| outcome.stopping);
-        MethodSettings::Subspace(SubspaceSettings {
+        MethodSettings::Subspace(Box::new(SubspaceSettings {
             exponent: before.map_or(manifest.subspace.scale_exponent, |own| own.exponent_next),
             quotas,
             schedule: stopping.unwrap_or(Stopping::first(manifest)).schedule(manifest),
@@ -175,7 +175,7 @@ impl MethodRules for ProjectedRules {
             },
             watch: before.map(|own| own.watch.clone()).unwrap_or_default(),
             reputation: before.map(|own| own.reputation.values()).unwrap_or_default(),
-        })
+        }))
     }
 
     fn is_checkpoint_faster(
