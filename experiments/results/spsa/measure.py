@@ -25,7 +25,6 @@ LOCAL = {
     "plain": "",
     "digits": LIARS,
     "mnist": f"{MNIST} --nodes 7 --seconds 60",
-    "mnist-64": f"{MNIST} --nodes 64 --rounds 96",
     "two": "--method spsa --nodes 2",
     "three": "--method spsa --nodes 3",
     "many": "--method spsa --nodes 64 --rounds 200",
@@ -41,6 +40,7 @@ SEPARATE = {
     "digits-nodes": ("--method spsa --lab", 2, False),
     "mnist-nodes": (f"{MNIST} --seconds 60", 0, False),
     "digits-slow": ("--method spsa --lab", 2, True),
+    "digits-slow-timed": ("--method spsa --lab --seconds 105", 2, True),
 }
 
 COLUMNS = "case seed accuracy rounds seconds cpu_s probes bytes_per_probe memory_mb sent_mb said_s said_memory_mb said_sent_mb"

@@ -23,9 +23,9 @@ static SIGNATURE_S: LazyLock<f64> = LazyLock::new(|| {
 });
 
 /// A node's work in a round, in that unit: for its exchanges, for each member, and for each byte.
-const EXCHANGES_WORK: f64 = 12.0;
-const MEMBER_WORK: f64 = 5.0;
-const BYTE_WORK: f64 = 0.002;
+const EXCHANGES_WORK: f64 = 8.5;
+const MEMBER_WORK: f64 = 3.5;
+const BYTE_WORK: f64 = 0.0014;
 
 /// Probes take this much longer beside other work than at their best.
 const PROBING_FACTOR: f64 = 1.3;
