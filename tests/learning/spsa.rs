@@ -153,8 +153,17 @@ fn rounds_shrink_for_slow_members_and_for_thin_links_unless_their_probes_are_fix
 #[test]
 fn a_slow_member_sends_short_records_that_count_and_delays_no_other() {
     let plan = plan(&format!("{LINEAR} --nodes 5 --family complete --rounds 96"));
-    let even = finished(&plan, |_| ());
-    let uneven = finished(&plan, |network| network.nodes[4].pass_time.0 *= 100);
+    // Rounds of about 20 ms are longer than the shortest piece of work.
+    let with_last_slower = |factor: u64| {
+        finished(&plan, |network| {
+            for node in &mut network.nodes {
+                node.pass_time.0 *= 20;
+            }
+            network.nodes[4].pass_time.0 *= factor;
+        })
+    };
+    let even = with_last_slower(1);
+    let uneven = with_last_slower(10);
     assert!(
         uneven.now.as_secs_f64() < 1.5 * even.now.as_secs_f64(),
         "{:?} {:?}",
@@ -167,8 +176,9 @@ fn a_slow_member_sends_short_records_that_count_and_delays_no_other() {
         accuracy(&uneven),
         accuracy(&even)
     );
-    assert!(last_record(&uneven, 4) < last_record(&uneven, 0) / 2);
     let counted = uneven.protocol(0).counted_steps().unwrap();
+    let lengths = [4, 0].map(|node| uneven.protocol(node).stats().slots / counted[node].max(1));
+    assert!(lengths[0] < lengths[1] / 2, "{lengths:?} {counted:?}");
     assert!(counted[4] > 24, "{counted:?}");
 }
 

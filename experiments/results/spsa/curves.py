@@ -1,4 +1,4 @@
-"""Draws curves.svg from the files of `measure.py --traces FOLDER`: python draw.py FOLDER"""
+"""Draws curves.svg from the files of `measure.py --traces FOLDER`: python curves.py FOLDER"""
 
 import sys
 from pathlib import Path
