@@ -22,6 +22,10 @@ const PIECE_PROBES_MIN: usize = 24;
 /// The member's speed is the best of this number of pieces. The others may have waited for a core.
 const TIMED_PIECES: usize = 16;
 
+/// A piece is sized by the best of fewer ones. Otherwise, a member that has become slow would go on
+/// with long pieces, and these would end after their height.
+const SIZING_PIECES: usize = 2;
+
 /// A member's clock and its speed.
 pub(crate) struct Prober {
     settings: Spsa,
@@ -56,7 +60,7 @@ impl Prober {
             self.ticks.take(self.record_s().unwrap_or(0.0), now)?;
         }
         let piece_s = pace_s.clamp(PIECE_MIN_S, PIECE_MAX_S);
-        let piece = match self.row_s() {
+        let piece = match self.row_s(SIZING_PIECES) {
             _ if self.settings.fixed => probes,
             Some(row_s) => (piece_s / (row_s * f64::from(plan.rows))) as usize,
             None => usize::from(self.settings.probes) / 4,
@@ -71,18 +75,19 @@ impl Prober {
         self.row_times_s.truncate(TIMED_PIECES);
     }
 
-    fn row_s(&self) -> Option<f64> {
-        self.row_times_s.iter().copied().reduce(f64::min)
+    /// The shortest time per probe and row among this number of last pieces.
+    fn row_s(&self, pieces: usize) -> Option<f64> {
+        self.row_times_s.iter().take(pieces).copied().reduce(f64::min)
     }
 
     /// The seconds that a whole record takes, once a piece was timed.
     pub(crate) fn record_s(&self) -> Option<f64> {
-        Some(self.row_s()? * self.record_rows)
+        Some(self.row_s(TIMED_PIECES)? * self.record_rows)
     }
 
     /// The bytes with which this member proposes a size, while rounds have this plan.
     pub(crate) fn proposal(&self, plan: RoundPlan, links: LinkTimes) -> [u8; RoundSize::LEN] {
-        let Some(row_s) = self.row_s() else { return [0; RoundSize::LEN] };
+        let Some(row_s) = self.row_s(TIMED_PIECES) else { return [0; RoundSize::LEN] };
         let rows = f64::from(self.settings.rows);
         let mean_s = self.row_times_s.iter().sum::<f64>() / self.row_times_s.len() as f64;
         let probe = ProbeTimes { shortest_s: rows * row_s, mean_s: rows * mean_s };

@@ -58,6 +58,8 @@ fn honest_members_count_even_if_they_are_slow_or_late() {
         network.plan(Time::from_millis(400), Action::Start(6));
     });
     assert!(left_out(&network).iter().all(|rounds| *rounds <= 2), "{:?}", left_out(&network));
+    let counted = network.protocol(0).counted_steps().unwrap();
+    assert!(counted.iter().all(|rounds| *rounds > 50), "{counted:?}");
     for member in 0..7 {
         let attended = attendance(&network, member);
         assert!(attended.judged > 0 && attended.named().is_none(), "{member}: {attended:?}");

@@ -151,7 +151,7 @@ fn rounds_shrink_for_slow_members_and_for_thin_links_unless_their_probes_are_fix
 }
 
 #[test]
-fn a_slow_member_sends_short_records_that_count_and_delays_no_other() {
+fn a_member_that_becomes_slow_sends_short_records_that_count_and_delays_no_other() {
     let plan = plan(&format!("{LINEAR} --nodes 5 --family complete --rounds 96"));
     // Rounds of about 20 ms are longer than the shortest piece of work.
     let with_last_slower = |factor: u64| {
