@@ -11,10 +11,14 @@
 //! ```
 //!
 //! This acts within a few rounds on plain lies. [Ratings](crate::spsa::rating) find the others.
+//!
+//! Members with unlike rows agree only early in a run, and later a liar looks like one of them. So
+//! [the sum of its scores](Reputation::totals) is kept, each weighted by how much there was to
+//! agree on. A member is also left out while that sum is clearly negative.
 
 use super::sums::Window;
 use super::trust::AVERAGING_CLIP;
-use super::{Aggregator, Choice, Momenta, upper_median};
+use super::{Aggregator, Choice, Momenta, Reputation, upper_median};
 
 /// The standard deviation of the cosine of two unrelated minibatches' gradients. More slots do not lower it.
 const MINIBATCH_DEVIATION: f64 = 0.25;
@@ -22,8 +26,25 @@ const MINIBATCH_DEVIATION: f64 = 0.25;
 /// Members with unlike rows oppose each other a little. A liar does so by this much more than is usual.
 const MARGIN: f64 = 0.15;
 
+/// The lowest sum of weighted scores with which a member counts: four rounds against an agreement of 0.1.
+const TOTAL_MIN: f64 = -0.04;
+
+/// No sum falls below this, so that a member soon counts again when it stops lying.
+const TOTAL_FLOOR: f64 = -0.3;
+
 /// Momentum, and averaging with the neighbors that most members accept.
 pub struct Opposition;
+
+impl Opposition {
+    /// Adds the scores of a certified round to the members' sums. Their weight is the best score that
+    /// `faulty` liars cannot have chosen.
+    pub fn remember(reputation: &mut Reputation, scores: &[f64], faulty: usize) {
+        let mut sorted = scores.to_vec();
+        sorted.sort_by(|a, b| b.total_cmp(a));
+        reputation.add_weighted(scores, sorted.get(faulty).map_or(0.0, |score| score.max(0.0)));
+        reputation.raise_totals_to(TOTAL_FLOOR);
+    }
+}
 
 impl Aggregator for Opposition {
     fn uses_window(&self) -> bool {
@@ -54,6 +75,9 @@ impl Aggregator for Opposition {
         let usual = upper_median(members.iter().map(|&member| trust[member])).unwrap_or(0.0);
         opposed.retain(|&member| trust[member] < usual - MARGIN);
         opposed.sort_by(|&a, &b| trust[a].total_cmp(&trust[b]));
+        let known = long_opposed(&members, momenta.reputation);
+        opposed.retain(|member| !known.contains(member));
+        opposed.splice(..0, known);
         // Members that are away cannot outvote anybody.
         opposed.truncate(faulty.min(members.len().saturating_sub(1) / 2));
         let mut weights = vec![0.0; window.origins];
@@ -62,6 +86,15 @@ impl Aggregator for Opposition {
         }
         Choice { weights, trust }
     }
+}
+
+/// The members whose `totals` are too low, from the lowest on.
+fn long_opposed(members: &[usize], totals: &[Option<f64>]) -> Vec<usize> {
+    let total = |member: usize| totals.get(member).copied().flatten().unwrap_or(0.0);
+    let mut opposed = members.to_vec();
+    opposed.retain(|&member| total(member) < TOTAL_MIN);
+    opposed.sort_by(|&a, &b| total(a).total_cmp(&total(b)));
+    opposed
 }
 
 /// The member that is nearer than half of the others, and than `faulty` of them. `None` if the member

@@ -32,11 +32,16 @@ pub struct Reputation {
 impl Reputation {
     /// Adds the trust of a round. Only origins that `counts` accepts decide how much there was to agree on.
     pub fn add(&mut self, trust: &[f64], counts: impl Fn(usize) -> bool) {
+        let counted = (0..trust.len()).filter(|&origin| counts(origin) && trust[origin] != 0.0);
+        let usual = upper_median(counted.map(|origin| trust[origin])).unwrap_or(0.0).max(0.0);
+        self.add_weighted(trust, usual);
+    }
+
+    /// Adds the trust of a round in which there was this `usual` agreement.
+    pub(super) fn add_weighted(&mut self, trust: &[f64], usual: f64) {
         if self.sums.len() < trust.len() {
             self.sums.resize(trust.len(), (0.0, 0.0));
         }
-        let counted = (0..trust.len()).filter(|&origin| counts(origin) && trust[origin] != 0.0);
-        let usual = upper_median(counted.map(|origin| trust[origin])).unwrap_or(0.0).max(0.0);
         for ((agreed, all), &trust) in self.sums.iter_mut().zip(trust) {
             (*agreed, *all) = (DECAY * *agreed, DECAY * *all);
             // Trust is exactly zero if an origin shared no slot with others.
@@ -61,6 +66,19 @@ impl Reputation {
         let value =
             |&(agreed, all): &(f64, f64)| (all > 0.0 && all >= KNOWN * most).then(|| agreed / all);
         self.sums.iter().map(value).collect()
+    }
+
+    /// Each origin's weighted sum of trust, by roster position. Unlike a mean, it stays near zero if
+    /// there was little to agree on.
+    pub fn totals(&self) -> Vec<Option<f64>> {
+        self.sums.iter().map(|&(agreed, _)| Some(agreed)).collect()
+    }
+
+    /// Lets no total be lower than `floor`.
+    pub(super) fn raise_totals_to(&mut self, floor: f64) {
+        for (agreed, _) in &mut self.sums {
+            *agreed = agreed.max(floor);
+        }
     }
 
     /// Whether this can be the reputation of up to `roster_len` members. All sums must be finite.

@@ -44,9 +44,11 @@ impl MemberAttendance {
     }
 
     /// The finding that people should know of now. An honest record is left out now and then, so it takes several in a row.
+    /// [`Finding::Useless`] already stands for several verdicts.
     pub fn lasting(&self) -> Option<Finding> {
         let is_from_start = self.is_left_out() && self.streak == self.judged;
-        self.ongoing().filter(|_| is_from_start || self.streak >= STREAK_MIN)
+        let is_confirmed = self.finding == Some(Finding::Useless);
+        self.ongoing().filter(|_| is_from_start || is_confirmed || self.streak >= STREAK_MIN)
     }
 
     /// The finding with which the run's last lines name the member, if they do.
@@ -108,6 +110,7 @@ mod tests {
         };
         let (long, buffers) = (Some(Finding::Long), Some(Finding::Buffers));
         assert!(told(&[long]) && told(&[None, long, long, long]) && told(&[buffers; 3]));
+        assert!(told(&[None, Some(Finding::Useless)]) && !told(&[None, Some(Finding::Doubted)]));
         assert!(!told(&[None, long, long]) && !told(&[long, None]) && !told(&[buffers]));
     }
 }

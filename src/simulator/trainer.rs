@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use rumormill::base::id::{NodeId, Round, Slot};
 use rumormill::base::sample::KeyedRng;
+use rumormill::fault::FaultKind;
 use rumormill::fault::value::{Attacker, Lie};
 use rumormill::fault::value_attack::{Crowds, OwnAttack, SIMULATED_MAX, ValueAttack};
 use rumormill::learner::{Change, Learner, Replica, Task};
@@ -133,6 +134,13 @@ impl ModelTrainer {
             threads: 1,
         };
         Learner::new(task, &self.manifest)
+    }
+
+    /// The factor by which a node overstates its distance and its loss. One that inflates the model
+    /// also asks for the highest learning rate, and for a rollback.
+    fn exaggeration(&self, node: usize) -> f64 {
+        let inflates = self.pupils[node].lie.is_some_and(|lie| lie.kind == FaultKind::Inflate);
+        if inflates { 1000.0 } else { 1.0 }
     }
 
     fn lie(&self, node: usize) -> Option<ValueAttack> {
@@ -265,11 +273,12 @@ impl Trainer for ModelTrainer {
     }
 
     fn distance(&mut self, node: usize) -> Distance {
-        self.learners[node].distance()
+        let distance = self.learners[node].distance();
+        Distance { rms: self.exaggeration(node) * distance.rms, ..distance }
     }
 
     fn validate(&mut self, node: usize, taken_back: &[Change]) -> Option<f64> {
-        self.learners[node].validate(taken_back)
+        Some(self.exaggeration(node) * self.learners[node].validate(taken_back)?)
     }
 
     fn trail(&mut self, node: usize, trail: &Trail) {

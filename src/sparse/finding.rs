@@ -18,7 +18,10 @@ pub enum Finding {
     /// Its buffers are far from the references'.
     Buffers,
     /// Most members have found that its records do not help them, or lead away from all others.
+    /// That was the verdict of three heights in a row.
     Useless,
+    /// The verdict of [`Finding::Useless`], in fewer heights.
+    Doubted,
 }
 
 impl Finding {

@@ -18,6 +18,17 @@ use crate::model::params::{COEFFICIENT_LOG2, Update, coefficient};
 /// No value counts for more than this many robust deviations of its round.
 pub(crate) const CLIP: f64 = 3.0;
 
+/// About the number of directions in which the loss is clearly curved. It is fitted to small networks.
+const EFFECTIVE_RANK: f64 = 200.0;
+
+/// The factor by which an automatic learning rate is lowered in rounds with this number of slots.
+///
+/// An update from few slots is mostly noise, which raises the loss wherever it is curved. The form
+/// is that of MeZO's descent rate (Malladi et al. 2023, theorem 1).
+pub(crate) fn damping(slots: usize) -> f64 {
+    slots as f64 / (slots as f64 + EFFECTIVE_RANK)
+}
+
 /// What a closed round adds to the model, and how its origins were weighted.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct RoundUpdate {

@@ -12,6 +12,7 @@ use crate::run::manifest::{Manifest, PROBES};
 use crate::spsa::lb8;
 use crate::spsa::probe::{self, Directions};
 use crate::spsa::size::RoundPlan;
+use crate::spsa::update::damping;
 use crate::subspace::projected_gradient::Gradient;
 use crate::subspace::projection::{by_gradient, projected_gradients};
 use crate::subspace::round::{MemberUpdates, OuterStep, SlotOrder, mean_update};
@@ -135,6 +136,8 @@ pub struct RangeTest<'a> {
     evaluation_batches: usize,
     has_local_steps: bool,
     is_spsa: bool,
+    /// The factor by which the learning rate is lowered for the noise of few probes.
+    damping: f64,
     /// The second moment of the gradients, with RMSProp.
     sizes: Option<SecondMoment>,
     scratch: Scratch,
@@ -181,6 +184,7 @@ impl<'a> RangeTest<'a> {
             },
             has_local_steps: manifest.has_local_steps(),
             is_spsa: manifest.spsa.is_some(),
+            damping: plan.map_or(1.0, |plan| damping(plan.table.directions())),
             sizes: has_sizes.then(SecondMoment::default),
             scratch: Scratch::default(),
         }
@@ -293,7 +297,7 @@ impl<'a> RangeTest<'a> {
             step *= GROWTH;
         }
         let margin = if self.sizes.is_some() { RMSPROP_MARGIN } else { MARGIN };
-        best.1 * unit.unwrap_or(1.0) / margin
+        self.damping * best.1 * unit.unwrap_or(1.0) / margin
     }
 
     /// A first learning rate without trials.

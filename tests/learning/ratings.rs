@@ -11,6 +11,7 @@ use rumormill_node::study::simulated::{Network, network};
 use rumormill_simulator::network::Action;
 
 use super::spsa::{accuracy, finished, plan};
+use crate::support::Home;
 
 const SEVEN: &str = "--nodes 7 --shards iid --rounds 200";
 
@@ -50,6 +51,15 @@ fn a_steady_push_is_found_although_each_record_helps() {
 
 #[test]
 #[ignore = "longer: takes a few seconds"]
+fn liars_among_unlike_rows_stay_out_when_the_honest_members_no_longer_agree() {
+    let flags = "--nodes 7 --shards dirichlet:1 --rounds 200 --probes 96 --faulty 2:alie";
+    let rounds = left_out(&finished(&plan(flags), |_| ()));
+    assert!(rounds[..5].iter().all(|rounds| *rounds < 20), "{rounds:?}");
+    assert!(rounds[5..].iter().all(|rounds| *rounds > 140), "{rounds:?}");
+}
+
+#[test]
+#[ignore = "longer: takes a few seconds"]
 fn honest_members_count_even_if_they_are_slow_or_late() {
     let plan = plan(&format!("{SEVEN} --family complete --model softmax --batch 64"));
     let network = finished(&plan, |network| {
@@ -64,6 +74,17 @@ fn honest_members_count_even_if_they_are_slow_or_late() {
         let attended = attendance(&network, member);
         assert!(attended.judged > 0 && attended.named().is_none(), "{member}: {attended:?}");
     }
+}
+
+#[test]
+#[ignore = "longer: takes a few seconds"]
+fn honest_members_count_while_a_tiny_model_overfits() {
+    let home = Home::new();
+    home.run("example", 0);
+    let data = home.path("mine.csv");
+    let flags = format!("--data {} --model mlp:16 --nodes 4 --rounds 400", data.display());
+    let rounds = left_out(&finished(&plan(&flags), |_| ()));
+    assert!(rounds.iter().sum::<u64>() <= 16, "{rounds:?}");
 }
 
 /// Sends an honest member's values, and their opposite in heights 10 to 19.

@@ -6,8 +6,11 @@
 //! ```text
 //! momentum_i = fading sum of (i's records of a height − the mean ones), as a sketch of the parameters
 //! excess_i   = |momentum_i|² − noise_i,      noise_i = what unrelated heights would add up to
-//! object if  excess_i > 0.15 · noise_i + 3 · the median excess
+//! object if  excess_i > max(0.15 · noise_i, 5 · chance) + 3 · the median excess
 //! ```
+//!
+//! `chance` is the standard deviation of the usual member's excess. It is large if the gradients lie
+//! in few directions, as those of a tiny or overfitted model do.
 //!
 //! With unlike rows, honest members pull their own way, too. A rater that finds that makes no such objection.
 
@@ -24,8 +27,10 @@ const SKETCH_LEN: usize = 2048;
 /// What remains of a momentum when a height is added.
 const DECAY: f32 = 0.97;
 
-/// The excess that a member may have: as a part of its noise, and as a multiple of the median one.
+/// The excess that a member may have: as a part of its noise, in standard deviations, and as a
+/// multiple of the median one.
 const NOISE_SHARE: f64 = 0.15;
+const CHANCE: f64 = 5.0;
 const USUAL_FACTOR: f64 = 3.0;
 
 /// Adds up parameters with secret signs, so that no liar can hide a push from the sums.
@@ -76,16 +81,21 @@ pub(crate) struct Sketched<'a> {
 struct Momentum {
     sum: Vec<f32>,
     noise: f64,
+    /// The variance of the excess, if heights were unrelated.
+    variance: f64,
 }
 
 impl Momentum {
     fn add(&mut self, records: impl Iterator<Item = f32>) {
         self.noise *= f64::from(DECAY * DECAY);
         self.sum.resize(SKETCH_LEN, 0.0);
+        let mut added_excess = 0.0;
         for (sum, value) in self.sum.iter_mut().zip(records) {
+            added_excess += f64::from(2.0 * DECAY * *sum * value);
             *sum = DECAY * *sum + value;
             self.noise += f64::from(value).powi(2);
         }
+        self.variance = f64::from(DECAY).powi(4) * self.variance + added_excess.powi(2);
     }
 
     fn excess(&self) -> f64 {
@@ -133,7 +143,10 @@ impl Drifts {
             return Vec::new();
         }
         let usual = median(self.momenta.values().map(Momentum::excess)).max(0.0);
-        let drifts = |own: &Momentum| own.excess() > NOISE_SHARE * own.noise + USUAL_FACTOR * usual;
+        let chance = CHANCE * median(self.momenta.values().map(|own| own.variance.sqrt()));
+        let drifts = |own: &Momentum| {
+            own.excess() > chance.max(NOISE_SHARE * own.noise) + USUAL_FACTOR * usual
+        };
         self.momenta.iter().filter(|(_, own)| drifts(own)).map(|(member, _)| *member).collect()
     }
 }
@@ -143,6 +156,12 @@ mod tests {
     use super::*;
     use crate::base::id::{Round, RunId};
     use crate::base::sample::KeyedRng;
+
+    fn sketched(sketches: &[Vec<f32>]) -> Vec<Sketched<'_>> {
+        let all = (0..).zip(sketches);
+        all.map(|(member, sketch)| Sketched { member: NodeId([member; 32]), values: 96, sketch })
+            .collect()
+    }
 
     #[test]
     fn a_sketch_is_the_sum_of_the_parameters_with_secret_signs() {
@@ -162,6 +181,19 @@ mod tests {
     }
 
     #[test]
+    fn noise_in_a_single_direction_is_hardly_ever_taken_for_a_push() {
+        let mut rng = KeyedRng::from_seed("test", 1, 0);
+        let mut drifts = Drifts::default();
+        let mut objections = 0;
+        for _ in 0..1000 {
+            let sketches = [(); 7].map(|()| vec![rng.symmetric(1.0); SKETCH_LEN]);
+            drifts.add(&sketched(&sketches), 2);
+            objections += drifts.drifting().len();
+        }
+        assert!(objections < 70, "{objections}");
+    }
+
+    #[test]
     fn only_members_with_a_steady_push_drift() {
         for (push, expected) in [(0.0, &[][..]), (0.3, &[5, 6])] {
             let mut rng = KeyedRng::from_seed("test", 1, 0);
@@ -173,12 +205,7 @@ mod tests {
                     Vec::from_iter((0..SKETCH_LEN).map(|_| steady + rng.symmetric(2.0)))
                 };
                 let sketches = Vec::from_iter((0..7).map(&mut sketch));
-                let all = (0..).zip(&sketches).map(|(member, sketch)| Sketched {
-                    member: NodeId([member; 32]),
-                    values: 96,
-                    sketch,
-                });
-                drifts.add(&Vec::from_iter(all), 2);
+                drifts.add(&sketched(&sketches), 2);
             }
             assert_eq!(Vec::from_iter(drifts.drifting().iter().map(|own| own.0[0])), expected);
         }

@@ -27,6 +27,9 @@ const USEFUL_MIN: f64 = 0.25;
 /// A rating may be this many standard errors below the usual one by chance.
 const CHANCE: f64 = 2.5;
 
+/// A rejected member gets less benefit of the doubt, so that noise does not let a liar in again.
+const CHANCE_IF_REJECTED: f64 = 1.0;
+
 /// The part of the gap by which an honest member may fall short.
 const GAP_SHARE: f64 = 0.5;
 
@@ -117,7 +120,10 @@ impl Opinions {
         };
         let middle = median(others.iter().map(|probe| rating(probe)));
         let distance = |probe: &&Rated| (rating(probe) - middle).abs() * probe.share.sqrt();
-        self.deviation.add(height, median(others.iter().map(distance)) / 0.6745, 1.0);
+        // A few ratings lie nearer to their own median than to the true one.
+        let count = others.len() as f64;
+        let deviation = median(others.iter().map(distance)) / 0.6745 * count / (count - 1.0);
+        self.deviation.add(height, deviation, 1.0);
         for probe in probes {
             self.ratings.entry(probe.member).or_default().add(height, rating(probe), probe.share);
         }
@@ -145,18 +151,24 @@ impl Opinions {
     }
 
     /// Whether the rater objects to each of these members, of which `faulty` may lie. `None` where
-    /// it has no opinion.
-    pub(crate) fn objections(&self, members: &[NodeId], faulty: usize) -> Vec<Option<bool>> {
-        let ratings = Vec::from_iter(members.iter().map(|member| self.ratings.get(member)));
+    /// it has no opinion. The last verdict was against those in `rejected`.
+    pub(crate) fn objections(
+        &self,
+        members: &[NodeId],
+        rejected: &[NodeId],
+        faulty: usize,
+    ) -> Vec<Option<bool>> {
         let Some(Standard { usual, gap }) = self.standard(members, faulty) else {
             return vec![None; members.len()];
         };
         let deviation = self.deviation.mean();
-        let objects = |rating: &FadingMean| {
-            let by_chance = usual - CHANCE * rating.error(deviation);
-            rating.mean() < by_chance.min(USEFUL_MIN * usual) - GAP_SHARE * gap
+        let objects = |member: &NodeId| {
+            let rating = self.ratings.get(member)?;
+            let chance = if rejected.contains(member) { CHANCE_IF_REJECTED } else { CHANCE };
+            let by_chance = usual - chance * rating.error(deviation);
+            Some(rating.mean() < by_chance.min(USEFUL_MIN * usual) - GAP_SHARE * gap)
         };
-        ratings.into_iter().map(|rating| rating.map(objects)).collect()
+        members.iter().map(objects).collect()
     }
 }
 
@@ -191,7 +203,7 @@ mod tests {
                 opinions.add(height, &Vec::from_iter(MEMBERS.into_iter().zip(saved).map(probe)));
             }
         }
-        let objections = (1..).zip(opinions.objections(&MEMBERS[1..], 2));
+        let objections = (1..).zip(opinions.objections(&MEMBERS[1..], &[], 2));
         objections.filter(|(_, objects)| objects.unwrap()).map(|(member, _)| member).collect()
     }
 
@@ -219,7 +231,17 @@ mod tests {
     }
 
     #[test]
+    fn a_doubtful_rating_keeps_the_last_verdict() {
+        let mut opinions = Opinions::new(MEMBERS[0]);
+        let saved = [1.0, 2.0, 1.5, 1.0, 0.5, 0.0, -0.5];
+        let probe = |(member, saved)| Rated { member, share: 1.0, saved };
+        opinions.add(0, &Vec::from_iter(MEMBERS.into_iter().zip(saved).map(probe)));
+        assert_eq!(opinions.objections(&MEMBERS[1..], &[], 2)[5], Some(false));
+        assert_eq!(opinions.objections(&MEMBERS[1..], &MEMBERS[6..], 2)[5], Some(true));
+    }
+
+    #[test]
     fn a_rater_without_probes_has_no_opinion() {
-        assert_eq!(Opinions::new(MEMBERS[0]).objections(&MEMBERS[1..], 2), [None; 6]);
+        assert_eq!(Opinions::new(MEMBERS[0]).objections(&MEMBERS[1..], &[], 2), [None; 6]);
     }
 }

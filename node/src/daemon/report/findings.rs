@@ -40,7 +40,7 @@ fn reason(finding: Finding) -> &'static str {
         Finding::Distrusted => {
             "its updates agree with the others' far less than these agree with each other"
         }
-        Finding::Useless => {
+        Finding::Useless | Finding::Doubted => {
             "most members have found that its updates do not help them, or lead away from all others"
         }
         Finding::Opposed => "its updates undo what the others learn",
@@ -56,7 +56,7 @@ fn causes(finding: Finding) -> &'static str {
         }
         Finding::Long => "another learning rate, schedule or optimizer",
         Finding::Disagrees => "another learning rate, schedule or optimizer, or wrong labels",
-        Finding::Distrusted | Finding::Opposed | Finding::Useless => {
+        Finding::Distrusted | Finding::Opposed | Finding::Useless | Finding::Doubted => {
             "wrong labels, classes in another order, inputs that are prepared in another way, or a far slower machine. If the data are meant to differ so \
              much, make the run with --selection mean"
         }

@@ -170,9 +170,10 @@ impl RunLength {
     /// How long a run is, as far as it is known.
     pub(crate) fn of(protocol: &Protocol) -> RunLength {
         let (state, manifest) = (protocol.state(), protocol.manifest());
+        let rounds = state.rounds(manifest);
         RunLength {
-            rounds: state.rounds(manifest),
-            stopped_early: state.stopping(manifest).is_flat(),
+            rounds,
+            stopped_early: state.stopping(manifest).is_flat() && rounds < manifest.rounds_total(),
             best_round: state.best_round(manifest),
             pace: state.last_plan().map(|plan| SparsePace {
                 steps: plan.first_step + u64::from(plan.steps),

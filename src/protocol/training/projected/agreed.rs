@@ -6,7 +6,7 @@ use super::records::{Records, weightless};
 use super::references::{self, Heard};
 use super::verdicts::{self, Audited};
 use super::{rating, spsa};
-use crate::aggregation::Reputation;
+use crate::aggregation::{Opposition, Reputation};
 use crate::base::id::{Height, Origin};
 use crate::consensus::ledger::{Ledger, SegmentLimits};
 use crate::protocol::agreed::{
@@ -174,7 +174,11 @@ impl MethodRules for ProjectedRules {
                 None => Search::first(manifest).as_ref().map(Search::twins),
             },
             watch: before.map(|own| own.watch.clone()).unwrap_or_default(),
-            reputation: before.map(|own| own.reputation.values()).unwrap_or_default(),
+            reputation: match before {
+                Some(before) if manifest.has_ratings() => before.reputation.totals(),
+                Some(before) => before.reputation.values(),
+                None => Vec::new(),
+            },
         }))
     }
 
@@ -238,8 +242,10 @@ pub(super) fn conclude(
         (pace.usual, pace_next.usual),
         guard::least_step(state.learning_rate(manifest, 0), adjusts),
     );
-    let mut attendance =
-        manifest.has_references().then(|| references::attendance(manifest, records, updates));
+    let rejected = rating::rejected(manifest, records);
+    let mut attendance = manifest
+        .has_references()
+        .then(|| references::attendance(manifest, records, updates, &rejected));
     if let Some(attendance) = &mut attendance
         && attendance.void_rounds >= manifest.rounds_per_height
     {
@@ -264,7 +270,7 @@ pub(super) fn conclude(
         search: search.clone(),
         size_next: spsa::next_size(manifest, records, &reports),
         watch: Watch::default(),
-        rejected: rating::rejected(manifest, records),
+        rejected,
         reputation: reputation(manifest, records, updates),
     };
     let (exclusions, distrusted) = verdicts::judge(manifest, state, &mut own, rollback);
@@ -424,21 +430,23 @@ fn median_report(state: &RunState, manifest: &Manifest, reports: &[&[u8]]) -> Re
     state.agreed_report(manifest, &known, manifest.faulty_of(reports.len()))
 }
 
-/// How members agreed with each other in all rounds up to this height. Ratings replace that.
+/// How members agreed with each other in all rounds up to this height.
 fn reputation(
     manifest: &Manifest,
     records: Records<'_>,
     updates: &[(u64, Arc<RoundUpdate>)],
 ) -> Reputation {
-    if manifest.has_ratings() {
-        return Reputation::default();
-    }
     let before = records.state.last().map(HeightOutcome::subspace);
     let mut reputation = before.map(|own| own.reputation.clone()).unwrap_or_default();
     let weightless = weightless(records.state, records.settings);
     let counts = |index: usize| weightless.binary_search(&Origin(index as u16)).is_err();
     for (_, update) in updates.iter().filter(|(_, update)| !update.trust.is_empty()) {
-        reputation.add(&update.trust, counts);
+        if manifest.has_ratings() {
+            let faulty = manifest.faulty_of(records.settings.roster_len);
+            Opposition::remember(&mut reputation, &update.trust, faulty);
+        } else {
+            reputation.add(&update.trust, counts);
+        }
     }
     reputation
 }

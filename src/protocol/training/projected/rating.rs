@@ -6,6 +6,7 @@ use super::worker::Job;
 use crate::base::id::{NodeId, Origin, Round};
 use crate::base::sample::KeyedRng;
 use crate::base::time::Time;
+use crate::protocol::RunState;
 use crate::protocol::agreed::HeightSettings;
 use crate::protocol::deciding::Deciding;
 use crate::protocol::run::Run;
@@ -73,7 +74,8 @@ impl Rater {
         self.opinions.keep(keeps);
         self.drifts.keep(keeps);
         let faulty = circle.faulty_part(run.rules.manifest.faulty_of(settings.roster_len));
-        let mut objections = self.opinions.objections(&subjects, faulty);
+        let rejected = Vec::from_iter(last_rejected(deciding.state()).iter().copied().map(id));
+        let mut objections = self.opinions.objections(&subjects, &rejected, faulty);
         let has_like_rows = self.opinions.has_like_rows(&subjects, faulty);
         let drifting = if has_like_rows { self.drifts.drifting() } else { Vec::new() };
         for (objection, subject) in objections.iter_mut().zip(&subjects) {
@@ -192,6 +194,11 @@ impl ProjectedTraining {
     }
 }
 
+/// The members that the ballots of the last certified height have rejected.
+pub(super) fn last_rejected(state: &RunState) -> &[Origin] {
+    state.last().map_or(&[], |outcome| &outcome.subspace().rejected)
+}
+
 /// The members that the ballots of a decided height reject.
 pub(super) fn rejected(manifest: &Manifest, records: Records<'_>) -> Vec<Origin> {
     if !manifest.has_ratings() {
@@ -203,11 +210,10 @@ pub(super) fn rejected(manifest: &Manifest, records: Records<'_>) -> Vec<Origin>
         (rater, bytes.map_or(Ballot::default(), |bytes| Ballot::from_bytes(*bytes)))
     };
     let raters = settings.active.iter().filter(|own| !state.is_excluded(**own, settings.height));
-    let before = state.last().map_or(&[][..], |outcome| &outcome.subspace().rejected);
     ballot::rejected(
         &Circle::new(settings.roster_len),
         &Vec::from_iter(raters.map(ballot)),
-        before,
+        last_rejected(state),
         manifest.faulty_of(settings.roster_len),
     )
 }

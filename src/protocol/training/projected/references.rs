@@ -6,6 +6,7 @@
 
 use std::sync::Arc;
 
+use super::rating::last_rejected;
 use super::records::Records;
 use crate::aggregation::quorum::{Duty, References};
 use crate::base::id::{Height, Origin};
@@ -74,11 +75,13 @@ pub(super) fn duty(
         .filter(|duty| manifest.has_references() && duty.faulty() > 0)
 }
 
-/// The attendance after a decided height, whose rounds have these updates.
+/// The attendance after a decided height, whose rounds have these updates, and whose ballots have
+/// `rejected` these members.
 pub(super) fn attendance(
     manifest: &Manifest,
     records: Records<'_>,
     updates: &[(u64, Arc<RoundUpdate>)],
+    rejected: &[Origin],
 ) -> Attendance {
     let rounds = || 0..manifest.rounds_per_height as usize;
     let has_measured = |origin| rounds().any(|within| records.has_values(within, origin));
@@ -95,8 +98,12 @@ pub(super) fn attendance(
         let sent = judged().filter(|(within, _)| records.has_values(*within, origin));
         let weights = sent.filter_map(|(_, (_, update))| update.weights.get(origin.index()));
         if let Some(most) = weights.copied().reduce(f64::max) {
+            // Verdicts act two heights later, so the next two are already known.
+            let stays =
+                last_rejected(records.state).contains(&origin) && rejected.contains(&origin);
             let finding = match records.settings.subspace().rejected.contains(&origin) {
-                true => Finding::Useless,
+                true if stays || attended.ongoing() == Some(Finding::Useless) => Finding::Useless,
+                true => Finding::Doubted,
                 false if manifest.has_ratings() => Finding::Opposed,
                 false => Finding::Distrusted,
             };

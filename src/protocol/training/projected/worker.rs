@@ -16,7 +16,7 @@ use crate::protocol::deciding::Deciding;
 use crate::protocol::run::Run;
 use crate::protocol::{Event, Output};
 use crate::spsa::lb8;
-use crate::spsa::update::PageChange;
+use crate::spsa::update::{PageChange, damping};
 use crate::spsa::worker::Prober;
 use crate::subspace::job::Assignment;
 use crate::subspace::learning_rate::{self, Distance, Path};
@@ -421,7 +421,8 @@ impl ProjectedTraining {
             false => Path {
                 squares: lengths.squares,
                 rescaled: length * self.rounds.closed as f64,
-                share: learning_rate::SINGLE_STEP_SHARE,
+                share: learning_rate::SINGLE_STEP_SHARE
+                    * manifest.spsa.map_or(1.0, |_| damping(slots)),
                 slots,
             },
         };
