@@ -6,11 +6,12 @@
 //! ```text
 //! momentum_i = fading sum of (i's records of a height − the mean ones), as a sketch of the parameters
 //! excess_i   = |momentum_i|² − noise_i,      noise_i = what unrelated heights would add up to
-//! object if  excess_i > max(0.15 · noise_i, 5 · chance) + 3 · the median excess
+//! object if  excess_i > max(0.15 · noise_i, 8 · chance) + 3 · the median excess
 //! ```
 //!
 //! `chance` is the standard deviation of the usual member's excess. It is large if the gradients lie
-//! in few directions, as those of a tiny or overfitted model do.
+//! in few directions, as those of a tiny or overfitted model do. With a single direction, chance
+//! alone passes eight of them in less than 1 % of the heights.
 //!
 //! With unlike rows, honest members pull their own way, too. A rater that finds that makes no such objection.
 
@@ -30,7 +31,7 @@ const DECAY: f32 = 0.97;
 /// The excess that a member may have: as a part of its noise, in standard deviations, and as a
 /// multiple of the median one.
 const NOISE_SHARE: f64 = 0.15;
-const CHANCE: f64 = 5.0;
+const CHANCE: f64 = 8.0;
 const USUAL_FACTOR: f64 = 3.0;
 
 /// Adds up parameters with secret signs, so that no liar can hide a push from the sums.
