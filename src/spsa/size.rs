@@ -26,6 +26,10 @@ const LINK_PROBES_MIN: f64 = 256.0;
 /// So many bytes per round cost nothing. With a tiny model, all members thus probe all slots.
 const FREE_BYTES: usize = 2048;
 
+/// Members that join make a height no longer than this, even with fixed probes. Checkpoints have
+/// room for so much.
+const JOINED_HEIGHT_BYTES: usize = 1 << 19;
+
 /// The largest factor of a probe's rows.
 const ROW_FACTOR_MAX: u8 = 4;
 
@@ -136,7 +140,13 @@ impl RoundPlan {
     ) -> Option<RoundPlan> {
         let Spsa { probes, rows, fixed } = manifest.spsa?;
         if fixed {
-            return Some(RoundPlan { table: Table::new(manifest, members, probes.into()), rows });
+            let probes = usize::from(probes);
+            let room = JOINED_HEIGHT_BYTES / manifest.rounds_per_height as usize;
+            let most = room.max(probes * manifest.founders.count()) / members.max(1);
+            return Some(RoundPlan {
+                table: Table::new(manifest, members, probes.min(most)),
+                rows,
+            });
         }
         let size = agreed.unwrap_or(RoundSize { probes, row_factor: 1 });
         let most = manifest.assignment_len(members).max(FREE_BYTES / members.max(1));
@@ -179,6 +189,14 @@ mod tests {
             assert_eq!(planned(Some(size), None), expected, "{case}");
             assert_eq!(planned(Some(size), Some(300)), (300, 64), "{case}");
         }
+    }
+
+    #[test]
+    fn fixed_records_shrink_if_very_many_members_join() {
+        let mut manifest = Manifest::template_with(Subspace::default());
+        manifest.spsa = Some(settings(&manifest, None, Some(4096)));
+        let probes = |members| RoundPlan::new(&manifest, members, None).unwrap().table.probes();
+        assert_eq!([probes(16), probes(64)], [4096, 1024]);
     }
 
     #[test]

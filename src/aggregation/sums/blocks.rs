@@ -10,6 +10,9 @@ use crate::base::id::Origin;
 
 const LANES: usize = 8;
 
+/// The sums of pairs are merged when there are so many, because small blocks can make millions.
+const UNMERGED_MAX: usize = 1 << 16;
+
 /// The values of one member in one block. It may have measured only the block's beginning.
 #[derive(Clone, Copy, Debug)]
 pub struct BlockValues<'a> {
@@ -36,7 +39,12 @@ impl RoundRecords {
         let inverse = if typical > 0.0 { 1.0 / typical } else { 1.0 };
         let mut sizes = vec![Magnitudes::default(); origins];
         let mut pairs = Vec::new();
+        let mut pairs_max = UNMERGED_MAX;
         for members in blocks.chunk_by(BlockValues::is_beside) {
+            if pairs.len() > pairs_max {
+                pairs = merged(pairs);
+                pairs_max = pairs_max.max(2 * pairs.len());
+            }
             let mut shared = vec![0.0_f64; members.len()];
             for (index, a) in members.iter().enumerate() {
                 for (other, b) in members.iter().enumerate().skip(index + 1) {

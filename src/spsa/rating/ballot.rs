@@ -77,8 +77,8 @@ impl Ballot {
     }
 }
 
-/// The rejected members after the `ballots` of all active members, in order. They are at most as many
-/// as may be `faulty`. `before` were rejected after the last height.
+/// The rejected members after the `ballots` of all members on duty, in order. Of these members, at
+/// most `faulty` are rejected. All others keep their last verdict, which was against those in `before`.
 pub(crate) fn rejected(
     circle: &Circle,
     ballots: &[(Origin, Ballot)],
@@ -94,12 +94,14 @@ pub(crate) fn rejected(
             objections[subject.index()] += usize::from(objects);
         }
     }
-    let mut rejected = circle.members.clone();
+    let mut rejected = Vec::from_iter(ballots.iter().map(|(member, _)| *member));
     rejected.retain(|member| {
         objections[member.index()] > circle.faulty_part(faulty).max(raters[member.index()] / 2)
     });
     rejected.sort_by_key(|member| std::cmp::Reverse(objections[member.index()]));
     rejected.truncate(faulty);
+    let is_away = |member: &&Origin| ballots.binary_search_by_key(*member, |own| own.0).is_err();
+    rejected.extend(before.iter().filter(is_away));
     rejected.sort_unstable();
     rejected
 }
@@ -148,6 +150,17 @@ mod tests {
         assert_eq!(rejected_of(7, &[3], |_, _| None), [3]);
         assert_eq!(rejected_of(7, &[3], |rater, _| (rater > 4).then_some(false)), [3]);
         assert_eq!(rejected_of(7, &[3], |rater, _| (rater > 3).then_some(false)), [0; 0]);
+    }
+
+    #[test]
+    fn members_that_are_away_keep_their_verdict_and_take_no_place_of_a_liar() {
+        let circle = Circle::new(8);
+        let ballot = |rater| {
+            let opinions = circle.subjects(rater).map(|subject| Some(subject.0 >= 4));
+            (rater, Ballot::new(&Vec::from_iter(opinions)))
+        };
+        let ballots = Vec::from_iter((0..5).map(Origin).map(ballot));
+        assert_eq!(rejected(&circle, &ballots, &[5, 6].map(Origin), 1), [4, 5, 6].map(Origin));
     }
 
     proptest! {

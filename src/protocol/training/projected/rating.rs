@@ -3,6 +3,7 @@
 use super::ProjectedTraining;
 use super::records::Records;
 use super::worker::Job;
+use crate::aggregation::quorum::Duty;
 use crate::base::id::{NodeId, Origin, Round};
 use crate::base::sample::KeyedRng;
 use crate::base::time::Time;
@@ -70,10 +71,14 @@ impl Rater {
         let roster = deciding.state().roster();
         let id = |origin| roster.id(origin).copied().unwrap_or(NodeId([0; 32]));
         let subjects = Vec::from_iter(circle.subjects(me).map(id));
-        let keeps = |member: &NodeId| *member == run.me || subjects.contains(member);
+        // The ratings of a member that has left would stay as high as they were early in the run.
+        let duty = settings.subspace().duty.as_ref();
+        let is_on_duty = |own: &Origin| duty.is_some_and(|duty| duty.members.contains(own));
+        let present = Vec::from_iter(circle.subjects(me).filter(is_on_duty).map(id));
+        let keeps = |member: &NodeId| *member == run.me || present.contains(member);
         self.opinions.keep(keeps);
         self.drifts.keep(keeps);
-        let faulty = circle.faulty_part(run.rules.manifest.faulty_of(settings.roster_len));
+        let faulty = circle.faulty_part(duty.map_or(0, Duty::faulty));
         let rejected = Vec::from_iter(last_rejected(deciding.state()).iter().copied().map(id));
         let mut objections = self.opinions.objections(&subjects, &rejected, faulty);
         let has_like_rows = self.opinions.has_like_rows(&subjects, faulty);
@@ -98,9 +103,7 @@ impl ProjectedTraining {
         let manifest = &run.rules.manifest;
         let height = deciding.certified().checked_sub(1)?;
         let settings = deciding.settings(height)?;
-        if manifest.faulty_of(settings.roster_len) == 0 {
-            return None;
-        }
+        let duty = settings.subspace().duty.as_ref()?;
         let me = deciding.chain.origin_at(&run.me, settings)?;
         let plan = settings.subspace().spsa?;
         let round = self.rater.as_mut()?.sampler.round(height, manifest.rounds_per_height, now)?;
@@ -133,7 +136,7 @@ impl ProjectedTraining {
             heights,
             records: members.into_iter().filter_map(record).collect(),
         };
-        let faulty = circle.faulty_part(manifest.faulty_of(settings.roster_len));
+        let faulty = circle.faulty_part(duty.faulty());
         Some(Rating { job, height, whole, faulty })
     }
 
@@ -201,19 +204,19 @@ pub(super) fn last_rejected(state: &RunState) -> &[Origin] {
 
 /// The members that the ballots of a decided height reject.
 pub(super) fn rejected(manifest: &Manifest, records: Records<'_>) -> Vec<Origin> {
-    if !manifest.has_ratings() {
-        return Vec::new();
-    }
     let Records { state, settings, .. } = records;
+    let Some(duty) = settings.subspace().duty.as_ref().filter(|_| manifest.has_ratings()) else {
+        return Vec::new();
+    };
     let ballot = |&rater: &Origin| {
         let bytes = records.report(rater).and_then(|own| own.get(BALLOT_START..)?.first_chunk());
         (rater, bytes.map_or(Ballot::default(), |bytes| Ballot::from_bytes(*bytes)))
     };
-    let raters = settings.active.iter().filter(|own| !state.is_excluded(**own, settings.height));
+    let raters = duty.members.iter().filter(|own| !state.is_excluded(**own, settings.height));
     ballot::rejected(
         &Circle::new(settings.roster_len),
         &Vec::from_iter(raters.map(ballot)),
         last_rejected(state),
-        manifest.faulty_of(settings.roster_len),
+        duty.faulty(),
     )
 }

@@ -2,6 +2,7 @@
 
 use super::ProjectedTraining;
 use super::records::Records;
+use crate::aggregation::quorum::Duty;
 use crate::base::id::{Origin, Round};
 use crate::base::time::Time;
 use crate::protocol::agreed::HeightSettings;
@@ -88,6 +89,7 @@ pub(super) fn next_size(
 ) -> Option<RoundSize> {
     manifest.spsa?;
     let proposals = reports.iter().filter_map(|report| report.get(1..)?.first_chunk().copied());
-    RoundSize::agreed(&Vec::from_iter(proposals), manifest.faulty_of(reports.len()))
+    let faulty = records.settings.subspace().duty.as_ref().map_or(0, Duty::faulty);
+    RoundSize::agreed(&Vec::from_iter(proposals), faulty.max(manifest.faulty_of(reports.len())))
         .or_else(|| records.state.last()?.subspace().size_next)
 }
