@@ -43,6 +43,14 @@ fn ratings_find_a_clique_that_momenta_do_not_show() {
 
 #[test]
 #[ignore = "longer: takes a few seconds"]
+fn members_that_send_pure_noise_are_left_out_in_most_rounds() {
+    let flags = "--nodes 10 --family complete --shards iid --rounds 200 --probes 96";
+    let rounds = left_out(&finished(&plan(&format!("{flags} --faulty 3:random")), |_| ()));
+    assert!(rounds[7..].iter().sum::<u64>() > 300, "{rounds:?}");
+}
+
+#[test]
+#[ignore = "longer: takes a few seconds"]
 fn a_steady_push_is_found_although_each_record_helps() {
     let network = finished(&plan(&format!("{SEVEN} --batch 128 --faulty 2:inflate")), |_| ());
     let rounds = left_out(&network);

@@ -3,7 +3,7 @@
 //! ```text
 //! rating_i = fading mean of (the loss that i's record saves per value) / (the job's median magnitude)
 //! usual    = the (f + 1)-th best rating of the others, which liars cannot raise above an honest one
-//! object if  rating_i < min(usual / 4, usual − chance) − gap / 2
+//! object if  rating_i < min(usual / 2, usual − chance) − gap / 2
 //! ```
 //!
 //! `gap` is how much more the rater's own records help it than the usual ones. It is near zero if all
@@ -16,16 +16,16 @@ use super::median;
 use crate::base::id::NodeId;
 
 /// What remains of a member's earlier ratings when it is rated in a new height.
-const DECAY: f64 = 0.8;
+const DECAY: f64 = 0.9;
 
 /// No probe counts for more than this many median magnitudes of its job.
 const CLIP: f64 = 3.0;
 
-/// A member needs this part of the usual rating.
-const USEFUL_MIN: f64 = 0.25;
+/// A member needs this part of the usual rating: halfway between pure noise and an honest record.
+const USEFUL_MIN: f64 = 0.5;
 
-/// A rating may be this many standard errors below the usual one by chance.
-const CHANCE: f64 = 2.5;
+/// Two ratings may differ by this many standard errors by chance.
+const CHANCE: f64 = 2.0;
 
 /// A rejected member gets less benefit of the doubt, so that noise does not let a liar in again.
 const CHANCE_IF_REJECTED: f64 = 1.0;
@@ -141,7 +141,7 @@ impl Opinions {
         means.sort_by(|a, b| b.total_cmp(a));
         let usual = *means.get(faulty)?;
         let own = self.ratings.get(&self.me)?;
-        let gap = own.mean() - own.error(self.deviation.mean()) - usual;
+        let gap = own.mean() - CHANCE * own.error(self.deviation.mean()) - usual;
         Some(Standard { usual, gap: gap.max(0.0) })
     }
 
@@ -226,8 +226,8 @@ mod tests {
     fn opinions_follow_a_member_that_turns_and_returns() {
         let honest = [1.0; 7];
         let turned = [1.0, 1.0, 1.0, 1.0, 1.0, 1.0, -1.0];
-        assert_eq!(objected(&[(honest, 50), (turned, 3)], 0.5), [6]);
-        assert_eq!(objected(&[(honest, 50), (turned, 50), (honest, 6)], 0.5), [0; 0]);
+        assert_eq!(objected(&[(honest, 50), (turned, 4)], 0.5), [6]);
+        assert_eq!(objected(&[(honest, 50), (turned, 50), (honest, 15)], 0.5), [0; 0]);
     }
 
     #[test]
