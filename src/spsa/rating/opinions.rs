@@ -10,7 +10,7 @@
 //! members have like rows. With unlike rows, honest records of others do not help the rater either,
 //! and the gap stops its objections.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use super::median;
 use crate::base::id::NodeId;
@@ -27,8 +27,11 @@ const USEFUL_MIN: f64 = 0.5;
 /// Two ratings may differ by this many standard errors by chance.
 const CHANCE: f64 = 2.0;
 
-/// A rejected member gets less benefit of the doubt, so that noise does not let a liar in again.
-const CHANCE_IF_REJECTED: f64 = 1.0;
+/// After an objection, a member gets less benefit of the doubt, so that noise does not let a liar in again.
+const CHANCE_AFTER_OBJECTION: f64 = 1.0;
+
+/// An objection raises a rating to at least this, so that a member soon counts again when it stops lying.
+const RATING_FLOOR: f64 = -0.1;
 
 /// The part of the gap by which an honest member may fall short.
 const GAP_SHARE: f64 = 0.5;
@@ -94,11 +97,18 @@ pub(crate) struct Opinions {
     ratings: BTreeMap<NodeId, FadingMean>,
     /// The standard deviation of the ratings within a job.
     deviation: FadingMean,
+    /// The members to which it has objected last.
+    objected: BTreeSet<NodeId>,
 }
 
 impl Opinions {
     pub(crate) fn new(me: NodeId) -> Opinions {
-        Opinions { me, ratings: BTreeMap::new(), deviation: FadingMean::default() }
+        Opinions {
+            me,
+            ratings: BTreeMap::new(),
+            deviation: FadingMean::default(),
+            objected: BTreeSet::new(),
+        }
     }
 
     /// Adds the probes of a job on a height.
@@ -150,23 +160,24 @@ impl Opinions {
         self.standard(members, faulty).is_some_and(|standard| standard.gap < LIKE_GAP_MAX)
     }
 
-    /// Whether the rater objects to each of these members, of which `faulty` may lie. `None` where
-    /// it has no opinion. The last verdict was against those in `rejected`.
-    pub(crate) fn objections(
-        &self,
-        members: &[NodeId],
-        rejected: &[NodeId],
-        faulty: usize,
-    ) -> Vec<Option<bool>> {
+    /// Decides whether the rater objects to each of these members, of which `faulty` may lie. `None`
+    /// where it has no opinion.
+    pub(crate) fn objections(&mut self, members: &[NodeId], faulty: usize) -> Vec<Option<bool>> {
         let Some(Standard { usual, gap }) = self.standard(members, faulty) else {
             return vec![None; members.len()];
         };
         let deviation = self.deviation.mean();
+        let before = std::mem::take(&mut self.objected);
         let objects = |member: &NodeId| {
-            let rating = self.ratings.get(member)?;
-            let chance = if rejected.contains(member) { CHANCE_IF_REJECTED } else { CHANCE };
+            let rating = self.ratings.get_mut(member)?;
+            let chance = if before.contains(member) { CHANCE_AFTER_OBJECTION } else { CHANCE };
             let by_chance = usual - chance * rating.error(deviation);
-            Some(rating.mean() < by_chance.min(USEFUL_MIN * usual) - GAP_SHARE * gap)
+            let objects = rating.mean() < by_chance.min(USEFUL_MIN * usual) - GAP_SHARE * gap;
+            if objects {
+                rating.sum = rating.sum.max(RATING_FLOOR * rating.weight);
+                self.objected.insert(*member);
+            }
+            Some(objects)
         };
         members.iter().map(objects).collect()
     }
@@ -203,7 +214,7 @@ mod tests {
                 opinions.add(height, &Vec::from_iter(MEMBERS.into_iter().zip(saved).map(probe)));
             }
         }
-        let objections = (1..).zip(opinions.objections(&MEMBERS[1..], &[], 2));
+        let objections = (1..).zip(opinions.objections(&MEMBERS[1..], 2));
         objections.filter(|(_, objects)| objects.unwrap()).map(|(member, _)| member).collect()
     }
 
@@ -231,17 +242,24 @@ mod tests {
     }
 
     #[test]
-    fn a_doubtful_rating_keeps_the_last_verdict() {
-        let mut opinions = Opinions::new(MEMBERS[0]);
-        let saved = [1.0, 2.0, 1.5, 1.0, 0.5, 0.0, -0.5];
-        let probe = |(member, saved)| Rated { member, share: 1.0, saved };
-        opinions.add(0, &Vec::from_iter(MEMBERS.into_iter().zip(saved).map(probe)));
-        assert_eq!(opinions.objections(&MEMBERS[1..], &[], 2)[5], Some(false));
-        assert_eq!(opinions.objections(&MEMBERS[1..], &MEMBERS[6..], 2)[5], Some(true));
+    fn a_doubtful_rating_keeps_the_last_opinion() {
+        let objects_after = |heights: &[f64]| {
+            let mut opinions = Opinions::new(MEMBERS[0]);
+            let mut objects = None;
+            for (height, &last) in (0..).zip(heights) {
+                let saved = [1.0, 2.0, 1.5, 1.0, 0.5, 0.0, last];
+                let probe = |(member, saved)| Rated { member, share: 1.0, saved };
+                opinions.add(height, &Vec::from_iter(MEMBERS.into_iter().zip(saved).map(probe)));
+                objects = opinions.objections(&MEMBERS[1..], 2)[5];
+            }
+            objects
+        };
+        assert_eq!(objects_after(&[-0.3, -0.3]), Some(false));
+        assert_eq!(objects_after(&[-3.0, -0.3]), Some(true));
     }
 
     #[test]
     fn a_rater_without_probes_has_no_opinion() {
-        assert_eq!(Opinions::new(MEMBERS[0]).objections(&MEMBERS[1..], &[], 2), [None; 6]);
+        assert_eq!(Opinions::new(MEMBERS[0]).objections(&MEMBERS[1..], 2), [None; 6]);
     }
 }

@@ -79,8 +79,7 @@ impl Rater {
         self.opinions.keep(keeps);
         self.drifts.keep(keeps);
         let faulty = circle.faulty_part(duty.map_or(0, Duty::faulty));
-        let rejected = Vec::from_iter(last_rejected(deciding.state()).iter().copied().map(id));
-        let mut objections = self.opinions.objections(&subjects, &rejected, faulty);
+        let mut objections = self.opinions.objections(&subjects, faulty);
         let has_like_rows = self.opinions.has_like_rows(&subjects, faulty);
         let drifting = if has_like_rows { self.drifts.drifting() } else { Vec::new() };
         for (objection, subject) in objections.iter_mut().zip(&subjects) {
