@@ -154,6 +154,7 @@ fn the_readmes_faulty_peers_are_named_once_each() {
     let printed = run_all(&Home::empty(), &commands_under("Faulty peers"));
     assert_eq!(printed.matches("misbehaves on request").count(), 2, "{printed}");
     assert!(printed.contains("IDENTICAL: all 5"), "{printed}");
+    assert_eq!(printed.matches("WARN node 5 is left out").count(), 1, "{printed}");
 }
 
 #[test]

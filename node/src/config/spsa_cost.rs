@@ -41,9 +41,9 @@ const RING_COPIES: f64 = 1.1;
 const UPDATE_HEIGHTS: u64 = 18;
 const RECORD_HEIGHTS: u64 = 80;
 
-/// The bytes of memory for a slot of an update, and for all that MoNNA keeps of a pair of members.
+/// The bytes of memory for a slot of an update, and for all that the defense keeps of a pair of members.
 const SLOT_MEMORY: usize = 11;
-const PAIR_MEMORY: usize = 1 << 10;
+const PAIR_MEMORY: usize = 2 << 10;
 
 /// The cost of a run at one of its members.
 pub(crate) struct SpsaCost {

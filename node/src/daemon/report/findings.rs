@@ -66,6 +66,13 @@ fn causes(finding: Finding) -> &'static str {
     }
 }
 
+/// MoNNA and ratings take turns in finding the same liar, which is no news.
+fn is_same_fault(a: Finding, b: Finding) -> bool {
+    let is_of_spsa =
+        |finding| matches!(finding, Finding::Opposed | Finding::Useless | Finding::Doubted);
+    a == b || (is_of_spsa(a) && is_of_spsa(b))
+}
+
 /// Why a member's records have no weight now, if that is more than the chance of a round or two.
 pub(super) fn why_weightless(protocol: &Protocol, origin: Origin) -> Option<&'static str> {
     let state = protocol.state();
@@ -172,10 +179,11 @@ impl Told {
         {
             let (attended, told) = (state.attendance_of(origin), self.members.get(member).copied());
             match (attended.lasting(), told) {
-                (Some(finding), _) if told != Some((finding, true)) => {
+                (Some(finding), Some((before, true))) if is_same_fault(before, finding) => {}
+                (Some(finding), _) => {
                     let before = state.certified().saturating_sub(attended.streak);
                     let since = format!("since round {}", rounds(protocol, before) + 1);
-                    let is_new = told.is_none_or(|(before, _)| before != finding);
+                    let is_new = told.is_none_or(|(before, _)| !is_same_fault(before, finding));
                     news.push((sentence(protocol, names, member, finding, &since), is_new));
                     self.members.insert(*member, (finding, true));
                 }
