@@ -24,7 +24,8 @@ const EFFECTIVE_RANK: f64 = 200.0;
 /// The factor by which an automatic learning rate is lowered in rounds with this number of slots.
 ///
 /// An update from few slots is mostly noise, which raises the loss wherever it is curved. The form
-/// is that of MeZO's descent rate (Malladi et al. 2023, theorem 1).
+/// is that of MeZO's descent rate (Malladi et al. 2023, theorem 1). Runs with costly probes go
+/// without it: they are so short that a slower start loses more than the noise does.
 pub(crate) fn damping(slots: usize) -> f64 {
     slots as f64 / (slots as f64 + EFFECTIVE_RANK)
 }

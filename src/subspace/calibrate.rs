@@ -157,9 +157,8 @@ impl<'a> RangeTest<'a> {
         let slot_order = SlotOrder::new(manifest, &run, Round(0), 1, &[Origin(0)]);
         let plan = RoundPlan::new(manifest, manifest.founders.count(), None);
         // Costly probes are as few as in the subspace method. Cheap ones are those of a whole round.
-        let plan = plan.filter(|plan| {
-            plan.rows == manifest.batch.div_ceil(4) && objective.batched_probes().is_some()
-        });
+        let is_cheap = manifest.has_cheap_probes() && objective.batched_probes().is_some();
+        let plan = plan.filter(|_| is_cheap);
         let count = match gradient {
             Gradient::Backprop => slot_order.slots(),
             Gradient::Probe => plan.map_or(PROBES, |plan| plan.table.directions()),

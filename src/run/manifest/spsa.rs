@@ -25,6 +25,11 @@ impl Manifest {
         self.spsa.is_some() && is_monna && self.subspace.overrides.rule.is_none()
     }
 
+    /// Whether the run has SPSA, and its probes are so cheap that members need not split their rows.
+    pub fn has_cheap_probes(&self) -> bool {
+        self.spsa.is_some_and(|spsa| spsa.rows >= self.batch.div_ceil(4))
+    }
+
     pub(super) fn check_spsa(&self) -> Result<(), ManifestError> {
         let Some(spsa) = self.spsa else { return Ok(()) };
         require!(

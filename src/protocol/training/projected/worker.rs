@@ -422,7 +422,7 @@ impl ProjectedTraining {
                 squares: lengths.squares,
                 rescaled: length * self.rounds.closed as f64,
                 share: learning_rate::SINGLE_STEP_SHARE
-                    * manifest.spsa.map_or(1.0, |_| damping(slots)),
+                    * if manifest.has_cheap_probes() { damping(slots) } else { 1.0 },
                 slots,
             },
         };
