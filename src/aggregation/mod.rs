@@ -177,25 +177,30 @@ pub trait Aggregator: Sync {
         (weight > 0.0).then(|| sum / weight)
     }
 
-    /// Writes what [`Aggregator::combine`] gives for each slot of a block. The members' values are
-    /// multiples of `unit`.
-    fn combine_block(
+    /// Writes the value of each slot of a round of SPSA: that of [`Aggregator::combine`], unless the
+    /// rule needs whole records. The `blocks` are sorted by slot and then by member, and their values
+    /// are multiples of `unit`.
+    fn combine_round(
         &self,
-        members: &[BlockValues<'_>],
+        blocks: &[BlockValues<'_>],
         unit: f64,
         weights: &[f64],
         limits: Limits,
         out: &mut [Option<f64>],
     ) {
-        let mut values = vec![(Origin(0), 0.0); members.len()];
-        for (slot, out) in out.iter_mut().enumerate() {
-            let mut count = 0;
-            for member in members {
-                let value = member.values.get(slot).copied().unwrap_or(f32::NAN);
-                values[count] = (member.origin, f64::from(value) * unit);
-                count += usize::from(!value.is_nan());
+        let mut values = Vec::new();
+        for members in blocks.chunk_by(BlockValues::is_beside) {
+            values.resize(members.len(), (Origin(0), 0.0));
+            let len = members.iter().map(|member| member.values.len()).max().unwrap_or(0);
+            for (slot, out) in out[members[0].first_slot..][..len].iter_mut().enumerate() {
+                let mut count = 0;
+                for member in members {
+                    let value = member.values.get(slot).copied().unwrap_or(f32::NAN);
+                    values[count] = (member.origin, f64::from(value) * unit);
+                    count += usize::from(!value.is_nan());
+                }
+                *out = self.combine(&values[..count], weights, limits);
             }
-            *out = self.combine(&values[..count], weights, limits);
         }
     }
 }

@@ -21,7 +21,7 @@ use super::trust::AVERAGING_CLIP;
 use super::{Aggregator, Choice, Momenta, Reputation, upper_median};
 
 /// The standard deviation of the cosine of two unrelated minibatches' gradients. More slots do not lower it.
-const MINIBATCH_DEVIATION: f64 = 0.25;
+const MINIBATCH_DEVIATION: f64 = 0.3;
 
 /// Members with unlike rows oppose each other a little. A liar does so by this much more than is usual.
 const MARGIN: f64 = 0.15;
@@ -29,8 +29,18 @@ const MARGIN: f64 = 0.15;
 /// The lowest sum of weighted scores with which a member counts: four rounds against an agreement of 0.1.
 const TOTAL_MIN: f64 = -0.04;
 
-/// No sum falls below this, so that a member soon counts again when it stops lying.
+/// Sums stay within these limits, so that they soon follow a member that stops lying, or begins to.
 const TOTAL_FLOOR: f64 = -0.3;
+const TOTAL_CEILING: f64 = 0.5;
+
+/// What remains of a negative sum after a round. A positive one does not fade, because it has to
+/// outlast the noise of the rounds near the optimum.
+const DECAY: f64 = 0.995;
+
+/// Liars can keep the others from agreeing at all. So the part of a score that lies more than this
+/// below zero, and below the usual score, always counts with this weight.
+const PLAIN_MARGIN: f64 = 0.2;
+const PLAIN_WEIGHT: f64 = 0.3;
 
 /// Momentum, and averaging with the neighbors that most members accept.
 pub struct Opposition;
@@ -41,8 +51,13 @@ impl Opposition {
     pub fn remember(reputation: &mut Reputation, scores: &[f64], faulty: usize) {
         let mut sorted = scores.to_vec();
         sorted.sort_by(|a, b| b.total_cmp(a));
-        reputation.add_weighted(scores, sorted.get(faulty).map_or(0.0, |score| score.max(0.0)));
-        reputation.raise_totals_to(TOTAL_FLOOR);
+        let agreement = sorted.get(faulty).map_or(0.0, |score| score.max(0.0));
+        let usual = upper_median(scores.iter().copied()).unwrap_or(0.0);
+        for (total, &score) in reputation.totals_mut(scores.len()).zip(scores) {
+            let plain = (score - usual.min(0.0) + PLAIN_MARGIN).min(0.0);
+            let sum = total.max(DECAY * *total) + agreement * score + PLAIN_WEIGHT * plain;
+            *total = sum.clamp(TOTAL_FLOOR, TOTAL_CEILING);
+        }
     }
 }
 
@@ -140,6 +155,31 @@ mod tests {
         for seed in 0..10 {
             assert_eq!(weights(seed, 1.5, |_, own| -own), [1.0, 1.0, 1.0, 1.0, 1.0, 0.0, 0.0]);
         }
+    }
+
+    /// The members that are left out after some periods, each with its scores and its rounds.
+    fn remembered(periods: &[([f64; 4], usize)]) -> Vec<usize> {
+        let mut reputation = Reputation::default();
+        for (scores, rounds) in periods {
+            for _ in 0..*rounds {
+                Opposition::remember(&mut reputation, scores, 1);
+            }
+        }
+        long_opposed(&[0, 1, 2, 3], &reputation.totals())
+    }
+
+    #[test]
+    fn early_agreement_outlasts_late_noise() {
+        let noise = ([0.1, 0.1, 0.0, -0.1], 20);
+        assert_eq!(remembered(&[noise]), [3]);
+        assert!(remembered(&[([0.2; 4], 20), ([0.0; 4], 1000), noise]).is_empty());
+    }
+
+    #[test]
+    fn a_plain_lie_is_remembered_without_any_agreement_but_not_for_ever() {
+        let lie = ([-0.05, -0.05, -0.05, -0.5], 10);
+        assert_eq!(remembered(&[lie, ([0.0; 4], 100)]), [3]);
+        assert!(remembered(&[lie, ([0.1; 4], 30)]).is_empty());
     }
 
     #[test]

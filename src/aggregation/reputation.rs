@@ -34,11 +34,6 @@ impl Reputation {
     pub fn add(&mut self, trust: &[f64], counts: impl Fn(usize) -> bool) {
         let counted = (0..trust.len()).filter(|&origin| counts(origin) && trust[origin] != 0.0);
         let usual = upper_median(counted.map(|origin| trust[origin])).unwrap_or(0.0).max(0.0);
-        self.add_weighted(trust, usual);
-    }
-
-    /// Adds the trust of a round in which there was this `usual` agreement.
-    pub(super) fn add_weighted(&mut self, trust: &[f64], usual: f64) {
         if self.sums.len() < trust.len() {
             self.sums.resize(trust.len(), (0.0, 0.0));
         }
@@ -74,11 +69,10 @@ impl Reputation {
         self.sums.iter().map(|&(agreed, _)| Some(agreed)).collect()
     }
 
-    /// Lets no total be lower than `floor`.
-    pub(super) fn raise_totals_to(&mut self, floor: f64) {
-        for (agreed, _) in &mut self.sums {
-            *agreed = agreed.max(floor);
-        }
+    /// The totals of at least this number of origins, for a rule that adds them up in its own way.
+    pub(super) fn totals_mut(&mut self, origins: usize) -> impl Iterator<Item = &mut f64> {
+        self.sums.resize(origins.max(self.sums.len()), (0.0, 0.0));
+        self.sums.iter_mut().map(|(agreed, _)| agreed)
     }
 
     /// Whether this can be the reputation of up to `roster_len` members. All sums must be finite.

@@ -6,6 +6,9 @@
 //! ```text
 //! clique     mean(H[f..]) − k · mean(H[..f])    copies the noise of most, and subtracts the gradient
 //! mirror     a part of H[f..] − k · H[place]    each liar reverses one honest member
+//! frame      mean(H[1..]) − k · H[0]            all liars oppose the same honest member
+//! turncoat   H[0] at first, then clique         earns trust, and turns
+//! relapse    clique and H[0] in turns           behaves while it is left out
 //! push       k · μ + a steady push              along the gradient of flipped labels
 //! inflate    k · μ + a steady push              along a fixed direction
 //! shrink     k · μ + a steady push              towards weights of zero
@@ -13,10 +16,16 @@
 //! ```
 
 use super::FaultKind;
-use super::value::Lie;
+use super::value::{Lie, Moment};
 
 /// Makes a lie longer than any honest record.
 const LOUD: f64 = 5.0;
+
+/// A turncoat earns trust in one of this number of parts of the run.
+const TURNCOAT_PARTS: u64 = 5;
+
+/// The rounds of a relapsing liar's turn: about as many as it takes to leave it out.
+const RELAPSE_ROUNDS: u64 = 32;
 
 impl Lie {
     /// Whether [`Lie::adapt`] makes this lie.
@@ -26,11 +35,24 @@ impl Lie {
 
     /// The numbers that one of `faulty` liars sends. `honest` has at least one row, and `aim` is as
     /// long as a row. It is where a steady push leads.
-    pub fn adapt(self, honest: &[Vec<f64>], aim: &[f64], faulty: usize) -> Vec<f64> {
+    pub fn adapt(
+        self,
+        honest: &[Vec<f64>],
+        aim: &[f64],
+        faulty: usize,
+        moment: Moment,
+    ) -> Vec<f64> {
         let (opposed, copied) = honest.split_at(faulty.min(honest.len() - 1).max(1));
         let mean_of = |rows: &[Vec<f64>]| mean(rows, aim.len());
         let lie = match self.kind {
-            FaultKind::Clique => mix(1.0, &mean_of(copied), -self.factor, &mean_of(opposed)),
+            FaultKind::Turncoat if moment.round < moment.rounds / TURNCOAT_PARTS => {
+                honest[0].clone()
+            }
+            FaultKind::Relapse if moment.round / RELAPSE_ROUNDS % 2 == 1 => honest[0].clone(),
+            FaultKind::Frame => mix(1.0, &mean_of(&honest[1..]), -self.factor, &honest[0]),
+            FaultKind::Clique | FaultKind::Turncoat | FaultKind::Relapse => {
+                mix(1.0, &mean_of(copied), -self.factor, &mean_of(opposed))
+            }
             FaultKind::Mirror => {
                 let count = copied.len() as f64;
                 let part = 0.2 * count / (count / 3.0).max(1.0).sqrt();
@@ -68,4 +90,24 @@ fn mix(a: f64, first: &[f64], b: f64, second: &[f64]) -> Vec<f64> {
 
 fn dot(a: &[f64], b: &[f64]) -> f64 {
     a.iter().zip(b).map(|(a, b)| a * b).sum()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_lies_that_copy_and_subtract_by_hand() {
+        let honest = [1.0, 2.0, 6.0, 10.0].map(|value| vec![value]);
+        let sent = |kind| {
+            [0, 39, 40, 64].map(|round| {
+                let moment = Moment { round, rounds: 200 };
+                Lie::new(kind, Some(2.0)).adapt(&honest, &[0.0], 2, moment)[0].round() / LOUD
+            })
+        };
+        assert_eq!(sent(FaultKind::Clique), [5.0; 4]);
+        assert_eq!(sent(FaultKind::Frame), [4.0; 4]);
+        assert_eq!(sent(FaultKind::Turncoat), [1.0, 1.0, 5.0, 5.0]);
+        assert_eq!(sent(FaultKind::Relapse), [5.0, 1.0, 1.0, 5.0]);
+    }
 }

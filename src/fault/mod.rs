@@ -55,6 +55,12 @@ pub enum FaultKind {
     Clique,
     /// Each faulty node reverses the values of one honest node, and adds a part of the others'.
     Mirror,
+    /// The node sends the mean of all honest nodes but the first, minus `factor` times the first one's values.
+    Frame,
+    /// The node copies an honest node for a fifth of the run, and then sends the values of `clique`.
+    Turncoat,
+    /// The node sends the values of `clique` for 32 rounds, copies an honest node for as long, and begins again.
+    Relapse,
     /// The node sends `factor` · μ, and spends the rest of its length on a steady push towards false labels.
     Push,
     /// As `push`, but along a fixed direction. That feigns progress, and so raises the learning rate.

@@ -52,7 +52,9 @@ impl ValueAttack {
         };
         let values = match (&self.own, lie.kind) {
             (Some(attack), _) => narrowed(attack.forge(&rows(), job.round)),
-            _ if lie.is_adaptive() => narrowed(lie.adapt(&rows(), &widened(&own), self.faulty)),
+            _ if lie.is_adaptive() => {
+                narrowed(lie.adapt(&rows(), &widened(&own), self.faulty, moment))
+            }
             (None, FaultKind::Against | FaultKind::Apart | FaultKind::Borderline) => {
                 self.unnoticed(&codec, honest)
             }

@@ -86,7 +86,8 @@ impl Lie {
     /// - foe: the multiple of the mean (0.5).
     /// - largest-opposing: the multiple of the usual size (100). It has no effect on bytes, which are always the
     ///   largest.
-    /// - clique, mirror: the multiple of the gradient that is subtracted (1.8, 1).
+    /// - clique, mirror, frame, turncoat, relapse: the multiple of the gradient that is subtracted
+    ///   (1.8, 1, 0.6, 3, 4).
     /// - push, inflate, shrink, rattle: the multiple of the honest mean (0.6).
     /// - drift: the fraction of the run after which the drift begins (0.25).
     ///
@@ -98,6 +99,9 @@ impl Lie {
             FaultKind::LargestOpposing => 100.0,
             FaultKind::Drift => 0.25,
             FaultKind::Clique => 1.8,
+            FaultKind::Frame => 0.6,
+            FaultKind::Turncoat => 3.0,
+            FaultKind::Relapse => 4.0,
             FaultKind::Push | FaultKind::Inflate | FaultKind::Shrink | FaultKind::Rattle => 0.6,
             _ => 1.0,
         };

@@ -9,7 +9,7 @@ use crate::base::id::{Round, Slot};
 use crate::base::sample::KeyedRng;
 use crate::learner::{Learner, Replica};
 use crate::model::objective::Objective;
-use crate::spsa::rating::job::{Probed, RatedRecord, RatingJob};
+use crate::spsa::rating::job::{Objections, RatingJob};
 use crate::subspace::job::{Assignment, SimulatedMember};
 use crate::subspace::projected_gradient::Gradient;
 
@@ -22,9 +22,6 @@ const REMEMBERED_MAX: usize = 1 << 14;
 
 /// The number of rounds whose honest values liars remember, with SPSA.
 const REMEMBERED_ROUNDS: usize = 4;
-
-/// A liar rates this number of honest members well. Its objections to the others need them as a measure.
-const SPARED: usize = 2;
 
 /// What the faulty nodes of one process have measured together.
 pub type Crowds = Arc<Mutex<Measured>>;
@@ -83,14 +80,10 @@ impl ValueAttack {
         })
     }
 
-    /// False ratings: liars praise each other, and blame as many honest members as they can.
-    pub fn rate(&self, job: &RatingJob) -> Probed {
-        let blamed = &self.simulated[..self.simulated.len().saturating_sub(SPARED)];
-        let rating = |record: &RatedRecord| {
-            let is_blamed = blamed.iter().any(|member| member.id == record.member);
-            record.values as f64 * if is_blamed { -1.0 } else { 1.0 }
-        };
-        Probed { saved: job.records.iter().map(rating).collect(), sketches: Vec::new() }
+    /// False opinions: liars accept each other, and object to all honest members that they know.
+    pub fn rate(&self, job: &RatingJob) -> Objections {
+        let is_honest = |id| self.simulated.iter().any(|member| member.id == id);
+        job.subjects.iter().map(|&subject| (subject, is_honest(subject))).collect()
     }
 
     /// The honest members' values along all slots, if the run has SPSA on a built-in model. Liars keep
@@ -141,7 +134,12 @@ impl ValueAttack {
                 };
                 return Some(learner.grads(&all, None, self.flipped.as_deref()));
             }
-            FaultKind::Clique | FaultKind::Mirror | FaultKind::Rattle => {
+            FaultKind::Clique
+            | FaultKind::Mirror
+            | FaultKind::Frame
+            | FaultKind::Turncoat
+            | FaultKind::Relapse
+            | FaultKind::Rattle => {
                 return Some(vec![0.0; assignment.slots.len()]);
             }
             _ => return None,
@@ -163,7 +161,7 @@ impl ValueAttack {
                 Vec::from_iter(self.simulated.iter().enumerate().map(|node| measure(Some(node))));
             return match &self.own {
                 Some(own) => own.forge(&honest, assignment.round),
-                None => lie.adapt(&honest, &measure(None), self.faulty),
+                None => lie.adapt(&honest, &measure(None), self.faulty, moment),
             };
         }
         if !self.attacker.lie.needs_crowd() || self.simulated.is_empty() {

@@ -26,6 +26,7 @@ use crate::sparse::built_in::BuiltIn;
 use crate::sparse::job::{Job, Trained};
 use crate::sparse::member::Member;
 use crate::sparse::orthogonal::Orthogonalizer;
+use crate::spsa::rating::rater::Rater;
 use projecting::Projecting;
 use validation::Validation;
 
@@ -84,6 +85,7 @@ pub struct Learner {
     /// The part of a round's steps that this member takes.
     share: f64,
     projecting: Projecting,
+    rater: Rater,
     /// Its weights, optimizer and residual, if the run has the sparse method.
     sparse: Option<BuiltIn>,
 }
@@ -130,6 +132,7 @@ impl Learner {
         let mut learner = Learner {
             basis: manifest.basis(),
             projecting: Projecting::new(manifest, &*objective, &base),
+            rater: Rater::default(),
             objective,
             rows: validation.take_from(rows, population),
             validation,

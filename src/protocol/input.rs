@@ -8,7 +8,7 @@ use crate::consensus::ticket::Revocation;
 use crate::protocol::message::Response;
 use crate::sparse::gram::Gram;
 use crate::sparse::job::Trained;
-use crate::spsa::rating::job::Probed;
+use crate::spsa::rating::job::Objections;
 use crate::subspace::job::Assignment;
 use crate::subspace::learning_rate::Distance;
 
@@ -62,7 +62,7 @@ pub enum Input {
     /// The loss on the validation rows. `None` if this node has none of them.
     Validated(Option<f64>),
     /// The result of [`Output::Rate`](super::Output::Rate).
-    Rated(Probed),
+    Rated(Objections),
     /// The node's script goes on after the end of a loop, or exits.
     Progress(crate::sparse::progress::Progress),
     /// A neighbor's answer to a request; `None` when none came.

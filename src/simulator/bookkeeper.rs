@@ -9,6 +9,7 @@ use rumormill::learner::Change;
 use rumormill::model::direction::PAGE_SLOTS;
 use rumormill::sparse::codec::record_len;
 use rumormill::sparse::job::{Job, Trained};
+use rumormill::spsa::rating::job::{Objections, RatingJob};
 use rumormill::spsa::update::PageChange;
 use rumormill::subspace::job::{Assignment, Trail};
 use rumormill::subspace::learning_rate::Distance;
@@ -107,6 +108,12 @@ impl Trainer for Bookkeeper {
             sign * f64::from(rng.symmetric(1.0))
         };
         assignment.slots.iter().map(grad).collect()
+    }
+
+    /// Random opinions, so that verdicts keep changing, and depend on which reports are certified.
+    fn rate(&mut self, _: usize, job: &RatingJob) -> Objections {
+        let mut rng = KeyedRng::from_seed("rumormill v24 bookkeeper", job.secret, 0);
+        job.subjects.iter().map(|&subject| (subject, rng.index(2) == 0)).collect()
     }
 
     fn train(&mut self, node: usize, job: &Job) -> Trained {

@@ -18,7 +18,7 @@ use rumormill::learner::Change;
 use rumormill::protocol::{Cache, Config, Entry, Event, Input, Protocol, StoredHeight};
 use rumormill::run::manifest::{Founders, Manifest};
 use rumormill::sparse::job::{Job, Trained};
-use rumormill::spsa::rating::job::{Probed, RatingJob};
+use rumormill::spsa::rating::job::{Objections, RatingJob};
 use rumormill::subspace::job::{Assignment, Trail};
 use rumormill::subspace::learning_rate::Distance;
 use rumormill::subspace::projected_gradient::Gradient;
@@ -74,9 +74,9 @@ pub trait Trainer {
     fn repeat(&mut self, node: usize, assignment: &Assignment) -> Vec<f64> {
         self.measure(node, assignment)
     }
-    /// How much a step along each record lowers the node's loss ([`rumormill::learner::Learner::rate`]).
-    fn rate(&mut self, _node: usize, job: &RatingJob) -> Probed {
-        Probed { saved: vec![1.0; job.records.len()], sketches: Vec::new() }
+    /// The node's opinions of the others after a job ([`rumormill::learner::Learner::rate`]).
+    fn rate(&mut self, _node: usize, _job: &RatingJob) -> Objections {
+        Objections::new()
     }
     /// How many times as long as a probe a whole forward pass takes.
     fn plain_pass_factor(&self) -> f64 {

@@ -13,7 +13,7 @@ use rumormill::model::objective::{BatchedProbes, Objective};
 use rumormill::model::params::State;
 use rumormill::run::manifest::Manifest;
 use rumormill::sparse::job::{Job, Trained};
-use rumormill::spsa::rating::job::{Probed, RatingJob};
+use rumormill::spsa::rating::job::{Objections, RatingJob};
 use rumormill::subspace::job::{Assignment, SimulatedMember, Trail};
 use rumormill::subspace::learning_rate::Distance;
 use serde::Deserialize;
@@ -290,7 +290,7 @@ impl Trainer for ModelTrainer {
         lie.unwrap_or_else(|| self.learners[node].repeat(assignment))
     }
 
-    fn rate(&mut self, node: usize, job: &RatingJob) -> Probed {
+    fn rate(&mut self, node: usize, job: &RatingJob) -> Objections {
         match &self.lies[node] {
             None => self.learners[node].rate(job),
             Some(lie) => lie.rate(job),

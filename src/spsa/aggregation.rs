@@ -99,6 +99,10 @@ impl Values {
 
     /// A member's values by slot, in typical magnitudes and clipped as in an update.
     pub fn clipped(&self, manifest: &Manifest, origin: Origin) -> Vec<(Slot, f32)> {
+        if self.record(origin).is_empty() {
+            // It may have joined after this round.
+            return Vec::new();
+        }
         let clip = manifest.rule().clip().unwrap_or(f64::INFINITY) as f32;
         let unit = self.typical.max(f32::MIN_POSITIVE);
         let all = self.deal.assignment(origin).zip(self.record(origin));
@@ -134,10 +138,8 @@ impl Values {
         let typical = f64::from(self.typical) * self.unit;
         let clip = rule.clip().map_or(f64::INFINITY, |clip| clip * typical);
         let mut averages = vec![None; self.deal.slots()];
-        for block in self.blocks().chunk_by(BlockValues::is_beside) {
-            let averages = &mut averages[block[0].first_slot..][..self.deal.block_len()];
-            rule.combine_block(block, self.unit, &weights, Limits { faulty, clip }, averages);
-        }
+        let limits = Limits { faulty, clip };
+        rule.combine_round(&self.blocks(), self.unit, &weights, limits, &mut averages);
         RoundUpdate { pages: update::normalized(&averages, learning_rate), weights, trust }
     }
 }

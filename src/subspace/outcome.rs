@@ -39,8 +39,6 @@ pub struct SubspaceSettings {
     pub twins: Option<TwinSchedule>,
     /// The probes of its rounds, with SPSA.
     pub spsa: Option<RoundPlan>,
-    /// The members that have no weight after the last [ratings](crate::spsa::rating), in order.
-    pub rejected: Vec<Origin>,
 }
 
 impl SubspaceSettings {
@@ -73,7 +71,7 @@ pub struct SubspaceOutcome {
     pub search: Option<Arc<Search>>,
     /// The size of the rounds in the height after next, with SPSA.
     pub size_next: Option<RoundSize>,
-    /// The members that ratings leave without weight in the height after next, in order.
+    /// The members that ratings leave without weight in this height, in order.
     pub rejected: Vec<Origin>,
 }
 

@@ -9,7 +9,8 @@ import tempfile
 from pathlib import Path
 
 ATTACKS = (
-    "sign-flip scaled-sign-flip zero random largest-opposing foe alie label-flip mimic stale drift sleeper clique mirror push"
+    "sign-flip scaled-sign-flip zero random largest-opposing foe alie label-flip mimic stale drift sleeper "
+    "clique mirror frame turncoat relapse push inflate shrink rattle"
 )
 
 # The number of nodes and of liars, the graph, and the probes per round if they are fixed.
@@ -34,7 +35,15 @@ def study(program: str, case: str, attacks: list[str], seeds: range, flags: list
         command += [f"--probes={probes}"] if probes else []
         subprocess.run([*command, *flags], check=True, stdout=subprocess.DEVNULL)
         with Path(folder, "study", "runs.csv").open() as file:
-            return list(csv.DictReader(file))
+            return [{**run, "case": case} for run in csv.DictReader(file)]
+
+
+def print_runs(runs: list[Row], with_header: bool) -> None:
+    table = csv.DictWriter(sys.stdout, COLUMNS.split(), lineterminator="\n", extrasaction="ignore")
+    if with_header:
+        table.writeheader()
+    table.writerows({**run, "attack": Path(run["attack"]).name} for run in runs)
+    sys.stdout.flush()
 
 
 def main() -> None:
@@ -43,17 +52,14 @@ def main() -> None:
     parser.add_argument("cases", nargs="+", choices=CASES)
     parser.add_argument("--attacks", nargs="+", default=ATTACKS.split())
     parser.add_argument("--files", nargs="+", default=[], help="attacks in Python, which are tried as well")
-    parser.add_argument("--seed", type=int, default=11, help="the first of the three seeds")
+    parser.add_argument("--seed", type=int, default=21, help="the first of the three seeds")
     args, flags = parser.parse_known_args()
-    table = csv.DictWriter(sys.stdout, COLUMNS.split(), lineterminator="\n", extrasaction="ignore")
-    table.writeheader()
     for case in args.cases:
         runs = study(args.program, case, args.attacks + args.files, range(args.seed, args.seed + 1), flags)
         attacked = sorted((run for run in runs if run["run"] == "attacked"), key=lambda run: float(run["score"]))
         worst = [run["attack"] for run in attacked[:4]]
         runs += study(args.program, case, worst, range(args.seed + 1, args.seed + 3), flags)
-        table.writerows({**run, "case": case, "attack": Path(run["attack"]).name} for run in runs)
-        sys.stdout.flush()
+        print_runs(runs, with_header=case == args.cases[0])
 
 
 if __name__ == "__main__":

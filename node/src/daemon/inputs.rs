@@ -278,7 +278,7 @@ impl Daemon {
             Measured::Gradients(assignment, grads) => Input::Gradients { assignment, grads },
             Measured::Trained(trained) => Input::Trained(trained),
             Measured::Distance(distance) => Input::Distance(distance),
-            Measured::Rated(probed) => Input::Rated(probed),
+            Measured::Rated(objections) => Input::Rated(objections),
             Measured::Validated(loss) => Input::Validated(loss),
         })
     }

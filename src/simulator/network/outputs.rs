@@ -95,11 +95,11 @@ impl<T: Trainer> Simulation<T> {
                     self.measured(node, assignment, grads);
                 }
                 Output::Rate(job) => {
-                    let probed = self.trainer.rate(node, &job);
+                    let objections = self.trainer.rate(node, &job);
                     let rows = f64::from(job.rows) / f64::from(self.manifest.batch.div_ceil(4));
                     let passes =
-                        (probed.saved.len() + 1) as f64 * rows * self.trainer.plain_pass_factor();
-                    self.compute(node, passes.ceil() as u64, Input::Rated(probed));
+                        (job.records.len() + 1) as f64 * rows * self.trainer.plain_pass_factor();
+                    self.compute(node, passes.ceil() as u64, Input::Rated(objections));
                 }
                 Output::Distance => {
                     let distance = self.trainer.distance(node);

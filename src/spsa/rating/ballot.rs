@@ -32,12 +32,13 @@ impl Circle {
 
     /// The members that one of them rates, in the order of its ballot.
     pub(crate) fn subjects(&self, rater: Origin) -> impl Iterator<Item = Origin> + '_ {
-        let next = self.members.partition_point(|own| Circle::place(own) <= Circle::place(&rater));
+        let next =
+            self.members.partition_point(|member| Circle::place(member) <= Circle::place(&rater));
         (next..next + self.subjects_len()).map(|at| self.members[at % self.members.len()])
     }
 
-    /// How many of a member's subjects, or of its raters, may lie if so many of all members may.
-    pub(crate) fn faulty_part(&self, faulty: usize) -> usize {
+    /// How many of a member's raters may lie if so many of all members may.
+    fn faulty_part(&self, faulty: usize) -> usize {
         (faulty * self.subjects_len()).div_ceil(self.members.len().saturating_sub(1).max(1))
     }
 }
@@ -100,7 +101,8 @@ pub(crate) fn rejected(
     });
     rejected.sort_by_key(|member| std::cmp::Reverse(objections[member.index()]));
     rejected.truncate(faulty);
-    let is_away = |member: &&Origin| ballots.binary_search_by_key(*member, |own| own.0).is_err();
+    let is_away =
+        |member: &&Origin| ballots.binary_search_by_key(*member, |(rater, _)| *rater).is_err();
     rejected.extend(before.iter().filter(is_away));
     rejected.sort_unstable();
     rejected

@@ -6,12 +6,13 @@
 //! ```text
 //! momentum_i = fading sum of (i's records of a height − the mean ones), as a sketch of the parameters
 //! excess_i   = |momentum_i|² − noise_i,      noise_i = what unrelated heights would add up to
-//! object if  excess_i > max(0.15 · noise_i, 8 · chance) + 3 · the median excess
+//! tail       = 1 + 10 · deviation / noise_i
+//! object if  excess_i − usual > max(0.12 · noise_i, tail · 3 · deviation, tail · 1.5 · usual)
 //! ```
 //!
-//! `chance` is the standard deviation of the usual member's excess. It is large if the gradients lie
-//! in few directions, as those of a tiny or overfitted model do. With a single direction, chance
-//! alone passes eight of them in less than 1 % of the heights.
+//! `usual` is the median excess, and `deviation` its standard deviation. That is large if the gradients
+//! lie in few directions, as those of a tiny or overfitted model do. The excess then also has a long
+//! tail.
 //!
 //! With unlike rows, honest members pull their own way, too. A rater that finds that makes no such objection.
 
@@ -28,11 +29,14 @@ const SKETCH_LEN: usize = 2048;
 /// What remains of a momentum when a height is added.
 const DECAY: f32 = 0.97;
 
-/// The excess that a member may have: as a part of its noise, in standard deviations, and as a
-/// multiple of the median one.
-const NOISE_SHARE: f64 = 0.15;
-const CHANCE: f64 = 8.0;
-const USUAL_FACTOR: f64 = 3.0;
+/// How far a member's excess may be above the median one: as a part of its noise, in standard
+/// deviations, and as a multiple of that median.
+const NOISE_SHARE: f64 = 0.12;
+const CHANCE: f64 = 3.0;
+const USUAL_FACTOR: f64 = 1.5;
+
+/// The tail is longer by this multiple of the standard deviation over the noise.
+const TAIL: f64 = 10.0;
 
 /// Adds up parameters with secret signs, so that no liar can hide a push from the sums.
 pub(crate) struct Sketcher {
@@ -45,12 +49,14 @@ impl Sketcher {
     pub(crate) fn new(page: &Page, secret: &Page, parameters: usize) -> Sketcher {
         let mut folded = vec![0.0; PAGE_SLOTS];
         for (period, first) in (0..).zip((0..parameters).step_by(PAGE_SLOTS)) {
-            let signs = [page.signs(period), secret.signs(period)];
-            for (place, sum) in folded.iter_mut().enumerate().take(parameters - first) {
-                let [own, secret] =
-                    signs.each_ref().map(|all| all[place / BLOCK_PARAMETERS][place % 16]);
-                let bit = (own ^ secret) >> (31 - place % BLOCK_PARAMETERS / 16) & 1;
-                *sum += 1.0 - 2.0 * bit as f32;
+            let used = &mut folded[..PAGE_SLOTS.min(parameters - first)];
+            let signs = page.signs(period).into_iter().zip(secret.signs(period));
+            for (block, (public, secret)) in used.chunks_mut(BLOCK_PARAMETERS).zip(signs) {
+                for (bit, sums) in (0..u32::BITS).rev().zip(block.chunks_mut(public.len())) {
+                    for ((sum, public), secret) in sums.iter_mut().zip(&public).zip(&secret) {
+                        *sum += if (public ^ secret) >> bit & 1 == 0 { 1.0 } else { -1.0 };
+                    }
+                }
             }
         }
         Sketcher { folded }
@@ -64,18 +70,20 @@ impl Sketcher {
         }
         hadamard::transform_floats(&mut period);
         sketch.resize(SKETCH_LEN, 0.0);
-        for (place, (value, sign)) in period.iter().zip(&self.folded).enumerate() {
-            sketch[place % SKETCH_LEN] += value * sign;
+        for (values, signs) in period.chunks(SKETCH_LEN).zip(self.folded.chunks(SKETCH_LEN)) {
+            for ((sum, value), sign) in sketch.iter_mut().zip(values).zip(signs) {
+                *sum += value * sign;
+            }
         }
     }
 }
 
 /// A member's records of a height.
-pub(crate) struct Sketched<'a> {
+pub(crate) struct Sketched {
     pub(crate) member: NodeId,
     /// The number of their values.
     pub(crate) values: usize,
-    pub(crate) sketch: &'a [f32],
+    pub(crate) sketch: Vec<f32>,
 }
 
 #[derive(Clone, Default)]
@@ -113,23 +121,23 @@ pub(crate) struct Drifts {
 impl Drifts {
     /// Adds the records of a height. The mean leaves out the `faulty` members with the most excess
     /// so far. Otherwise, a push would make all others seem to drift the opposite way.
-    pub(crate) fn add(&mut self, all: &[Sketched<'_>], faulty: usize) {
+    pub(crate) fn add(&mut self, all: &[Sketched], faulty: usize) {
         let excess =
-            |own: &Sketched<'_>| self.momenta.get(&own.member).map_or(0.0, Momentum::excess);
-        let mut calm = Vec::from_iter(all.iter().map(|own| (excess(own), own)));
+            |height: &Sketched| self.momenta.get(&height.member).map_or(0.0, Momentum::excess);
+        let mut calm = Vec::from_iter(all.iter().map(|height| (excess(height), height)));
         calm.sort_by(|a, b| a.0.total_cmp(&b.0));
         calm.truncate(all.len().saturating_sub(faulty).max(all.len() / 2 + 1));
-        let values: usize = calm.iter().map(|(_, own)| own.values).sum();
+        let values: usize = calm.iter().map(|(_, height)| height.values).sum();
         let mut mean = vec![0.0; SKETCH_LEN];
-        for (_, own) in calm {
-            for (mean, value) in mean.iter_mut().zip(own.sketch) {
+        for (_, height) in calm {
+            for (mean, value) in mean.iter_mut().zip(&height.sketch) {
                 *mean += value / values as f32;
             }
         }
-        for own in all {
-            let centered = |(value, mean): (&f32, &f32)| value - own.values as f32 * mean;
-            let momentum = self.momenta.entry(own.member).or_default();
-            momentum.add(own.sketch.iter().zip(&mean).map(centered));
+        for height in all {
+            let centered = |(value, mean): (&f32, &f32)| value - height.values as f32 * mean;
+            let momentum = self.momenta.entry(height.member).or_default();
+            momentum.add(height.sketch.iter().zip(&mean).map(centered));
         }
     }
 
@@ -144,11 +152,17 @@ impl Drifts {
             return Vec::new();
         }
         let usual = median(self.momenta.values().map(Momentum::excess)).max(0.0);
-        let chance = CHANCE * median(self.momenta.values().map(|own| own.variance.sqrt()));
-        let drifts = |own: &Momentum| {
-            own.excess() > chance.max(NOISE_SHARE * own.noise) + USUAL_FACTOR * usual
+        let deviation = median(self.momenta.values().map(|momentum| momentum.variance.sqrt()));
+        let drifts = |momentum: &Momentum| {
+            let tail = 1.0 + TAIL * deviation / momentum.noise;
+            let by_chance = tail * (CHANCE * deviation).max(USUAL_FACTOR * usual);
+            momentum.excess() - usual > by_chance.max(NOISE_SHARE * momentum.noise)
         };
-        self.momenta.iter().filter(|(_, own)| drifts(own)).map(|(member, _)| *member).collect()
+        self.momenta
+            .iter()
+            .filter(|(_, momentum)| drifts(momentum))
+            .map(|(member, _)| *member)
+            .collect()
     }
 }
 
@@ -158,8 +172,8 @@ mod tests {
     use crate::base::id::{Round, RunId};
     use crate::base::sample::KeyedRng;
 
-    fn sketched(sketches: &[Vec<f32>]) -> Vec<Sketched<'_>> {
-        let all = (0..).zip(sketches);
+    fn sketched(sketches: &[Vec<f32>]) -> Vec<Sketched> {
+        let all = (0..).zip(sketches.to_vec());
         all.map(|(member, sketch)| Sketched { member: NodeId([member; 32]), values: 96, sketch })
             .collect()
     }
@@ -208,7 +222,10 @@ mod tests {
                 let sketches = Vec::from_iter((0..7).map(&mut sketch));
                 drifts.add(&sketched(&sketches), 2);
             }
-            assert_eq!(Vec::from_iter(drifts.drifting().iter().map(|own| own.0[0])), expected);
+            assert_eq!(
+                Vec::from_iter(drifts.drifting().iter().map(|member| member.0[0])),
+                expected
+            );
         }
     }
 }

@@ -15,7 +15,7 @@ use rumormill::model::params::State;
 use rumormill::run::manifest::Manifest;
 use rumormill::sparse::job::{Job, LoopReport, Trained};
 use rumormill::sparse::member::Member;
-use rumormill::spsa::rating::job::{Probed, RatingJob};
+use rumormill::spsa::rating::job::{Objections, RatingJob};
 use rumormill::subspace::job::{Assignment, Trail};
 use rumormill::subspace::learning_rate::Distance;
 use tokio::sync::{mpsc, oneshot};
@@ -46,8 +46,8 @@ pub enum Measured {
     Distance(Distance),
     /// The validation loss ([`Learner::validate`]).
     Validated(Option<f64>),
-    /// What steps along records have saved ([`Learner::rate`]).
-    Rated(Probed),
+    /// This member's opinions of the others ([`Learner::rate`]).
+    Rated(Objections),
 }
 
 /// A report on the present model.
@@ -77,7 +77,7 @@ pub trait Measurement: Send {
     /// See [`Learner::measure`].
     fn measure(&mut self, learner: &mut Learner, assignment: &Assignment) -> Vec<f64>;
     /// See [`Learner::rate`].
-    fn rate(&mut self, job: &RatingJob) -> Probed;
+    fn rate(&mut self, job: &RatingJob) -> Objections;
     /// See [`Learner::train`].
     fn train(&mut self, learner: &mut Learner, job: &Job) -> Trained;
     /// See [`Learner::train_ahead`].

@@ -20,7 +20,7 @@ use rumormill::protocol::Protocol;
 use rumormill::protocol::message::Response;
 use rumormill::sparse::job::{Job, Trained};
 use rumormill::sparse::member::Member;
-use rumormill::spsa::rating::job::{Probed, RatingJob};
+use rumormill::spsa::rating::job::{Objections, RatingJob};
 use rumormill::subspace::job::{Assignment, SimulatedMember};
 use tracing::warn;
 
@@ -216,7 +216,7 @@ impl Measurement for ValueAttack {
         ValueAttack::measure(self, learner, assignment)
     }
 
-    fn rate(&mut self, job: &RatingJob) -> Probed {
+    fn rate(&mut self, job: &RatingJob) -> Objections {
         ValueAttack::rate(self, job)
     }
 

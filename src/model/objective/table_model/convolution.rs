@@ -370,7 +370,7 @@ pub(super) mod tests {
                 let loss = cnn.gradient(&wide, &batch, &mut gradient, &mut scratch);
                 let slow = slow_loss(&cnn, &wide, &batch);
                 assert!((loss - slow).abs() < 1e-6, "{loss} {slow}");
-                let (plus, minus) = cnn.loss_pair(&params, &params, &batch, &mut scratch);
+                let [plus, minus] = cnn.losses_at([&params, &params], &batch, &mut scratch);
                 assert!((plus - slow).abs() < 1e-6 && plus == minus);
                 for (place, &grad) in gradient.iter().enumerate() {
                     let difference = difference(&cnn, &wide, &batch, place, 1e-6);
@@ -394,7 +394,7 @@ pub(super) mod tests {
         let good = cnn.base(0);
         for value in [f32::NAN, f32::INFINITY] {
             let bad = vec![value; good.len()];
-            let (bad, good) = cnn.loss_pair(&bad, &good, &[0, 1], &mut scratch);
+            let [bad, good] = cnn.losses_at([&bad, &good], &[0, 1], &mut scratch);
             assert!(!bad.is_finite() && good.is_finite(), "{value}: {bad} {good}");
         }
     }

@@ -288,16 +288,16 @@ impl Objective for TableModel {
         let [mut one, mut other] = std::mem::take(&mut scratch.table.ends);
         one.resize(state.layout().dim(), 0.0);
         other.resize(state.layout().dim(), 0.0);
-        let mut losses = Vec::with_capacity(ends.len() + 1);
+        let mut losses = Vec::with_capacity(ends.len());
         for pair in ends.chunks(2) {
             state.write(pair[0], &mut one);
             if let Some(end) = pair.get(1) {
                 state.write(*end, &mut other);
+                losses.extend(self.losses_at([&one, &other], batch, scratch));
+            } else {
+                losses.extend(self.losses_at([&one], batch, scratch));
             }
-            let (first, second) = self.loss_pair(&one, &other, batch, scratch);
-            losses.extend([first, second]);
         }
-        losses.truncate(ends.len());
         scratch.table.ends = [one, other];
         losses
     }

@@ -52,27 +52,27 @@ struct Pass<'a> {
 const SAMPLE_ROWS: usize = 500;
 
 impl TableModel {
-    /// The mean losses over rows of the training table, at two parameter vectors.
-    pub(super) fn loss_pair(
+    /// The mean losses over rows of the training table, at one parameter vector or at two.
+    pub(super) fn losses_at<const N: usize>(
         &self,
-        plus: &[f32],
-        minus: &[f32],
+        ends: [&[f32]; N],
         batch: &[u32],
         scratch: &mut Scratch,
-    ) -> (f64, f64) {
+    ) -> [f64; N] {
         assert!(!batch.is_empty(), "a mean needs rows");
-        let (ends, count) = ([plus, minus], batch.len() as f64);
         if self.convolutions.is_some() {
-            return ends.map(|params| self.loss_in_blocks(params, batch, scratch)).into();
+            return ends.map(|params| self.loss_in_blocks(params, batch, scratch));
         }
         let (table, first) = (&self.dataset.train, &self.layers[0]);
         let Buffers { inputs, biases, outputs, .. } = &mut scratch.table;
+        let [biases, outputs] =
+            [biases, outputs].map(|both| both.first_chunk_mut::<N>().expect("at most two ends"));
         let weights = ends.map(|params| first.weights(params));
         for (end, bias) in biases.iter_mut().enumerate() {
             assert_eq!(ends[end].len(), self.dim(), "the parameters of all tensors together");
             kernel::offset_bias(first.bias(ends[end]), weights[end], table.features.offset(), bias);
         }
-        let mut sums = [0.0; 2];
+        let mut sums = [0.0; N];
         for &row in batch {
             inputs.take_row(&table.features, row as usize);
             outputs.clone_from(biases);
@@ -85,7 +85,7 @@ impl TableModel {
                 sums[end] += self.goal(table, row).loss(outputs);
             }
         }
-        (sums[0] / count + self.penalty(plus), sums[1] / count + self.penalty(minus))
+        std::array::from_fn(|end| sums[end] / batch.len() as f64 + self.penalty(ends[end]))
     }
 
     /// The mean loss over rows of the training table, without the penalty.

@@ -168,7 +168,6 @@ impl MethodRules for ProjectedRules {
             duty,
             suspected,
             spsa,
-            rejected: before.map(|own| own.rejected.clone()).unwrap_or_default(),
             twins: match before {
                 Some(before) => before.search.as_deref().map(Search::twins),
                 None => Search::first(manifest).as_ref().map(Search::twins),

@@ -41,7 +41,7 @@ pub(super) use agreed::ProjectedRules;
 use closing::Closing;
 use ending::Stopwatch;
 use own::OwnHeight;
-use rating::Rater;
+use rating::Rating;
 use records::Records;
 use rounds::Rounds;
 use worker::Worker;
@@ -51,7 +51,7 @@ pub(super) struct ProjectedTraining {
     rounds: Rounds,
     closing: Closing,
     worker: Worker,
-    rater: Option<Rater>,
+    rating: Option<Rating>,
     stopwatch: Stopwatch,
     /// This node's part in the open heights.
     own: BTreeMap<u64, OwnHeight>,
@@ -68,7 +68,7 @@ impl ProjectedTraining {
             rounds: Rounds::new(&run.rules.manifest),
             closing: Closing::default(),
             worker: Worker::new(run),
-            rater: Rater::new(run),
+            rating: Rating::new(run),
             stopwatch: Stopwatch::default(),
             own: BTreeMap::new(),
             convicted: BTreeMap::new(),
@@ -167,7 +167,7 @@ impl Method for ProjectedTraining {
             }
             Notice::Input(Input::Distance(distance)) => self.on_distance(run, deciding, distance),
             Notice::Input(Input::Validated(loss)) => self.on_validated(loss),
-            Notice::Input(Input::Rated(probed)) => self.on_rated(&probed, now),
+            Notice::Input(Input::Rated(objections)) => self.on_rated(objections, now),
             Notice::Input(Input::StopMeasuring) => self.worker.is_on = false,
             Notice::Input(_) => {}
             Notice::Started => self.closing.since = now,

@@ -162,8 +162,8 @@ impl ProjectedTraining {
         if let Some((prober, plan)) = spsa {
             report.extend(prober.proposal(plan, neighbors.link_times()));
         }
-        if let Some((rater, settings)) = self.rater.as_mut().zip(deciding.settings(height)) {
-            report.extend(rater.ballot(run, deciding, settings).to_bytes());
+        if let Some((rating, settings)) = self.rating.as_ref().zip(deciding.settings(height)) {
+            report.extend(rating.ballot(run, deciding, settings).to_bytes());
         }
         if has_loss {
             let (loss, elapsed_s) = (own.survey.loss.unwrap_or(f32::NAN), self.stopwatch.elapsed_s);

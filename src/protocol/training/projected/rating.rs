@@ -1,10 +1,11 @@
 //! Connects [`crate::spsa::rating`] to certified records, to this node's report, and to a height's outcome.
 
+use std::ops::Range;
+
 use super::ProjectedTraining;
 use super::records::Records;
 use super::worker::Job;
-use crate::aggregation::quorum::Duty;
-use crate::base::id::{NodeId, Origin, Round};
+use crate::base::id::{Origin, Round};
 use crate::base::sample::KeyedRng;
 use crate::base::time::Time;
 use crate::protocol::RunState;
@@ -12,37 +13,26 @@ use crate::protocol::agreed::HeightSettings;
 use crate::protocol::deciding::Deciding;
 use crate::protocol::run::Run;
 use crate::run::manifest::Manifest;
+use crate::spsa::aggregation::Values;
 use crate::spsa::rating::ballot::{self, Ballot, Circle};
-use crate::spsa::rating::drift::{Drifts, Sketched};
-use crate::spsa::rating::job::{MemberHeight, Probed, ROW_FACTOR, RatedRecord, RatingJob, Sampler};
-use crate::spsa::rating::opinions::{Opinions, Rated};
+use crate::spsa::rating::job::{
+    self, MemberHeight, Objections, RatedRecord, RatingJob, Sample, Sampler,
+};
 use crate::spsa::size::RoundSize;
 use crate::spsa::update::PageChange;
 
 /// The place of a ballot in a report: after the learning rate and the size of rounds.
 pub(super) const BALLOT_START: usize = 1 + RoundSize::LEN;
 
-/// This node as a rater.
-pub(super) struct Rater {
-    sampler: Sampler,
-    opinions: Opinions,
-    drifts: Drifts,
-}
-
-/// What the results of a job belong to.
-#[derive(Clone, Debug, PartialEq)]
+/// What this node rates, and what it has found.
 pub(super) struct Rating {
-    pub(super) job: RatingJob,
-    height: u64,
-    /// The number of values in a whole record.
-    whole: usize,
-    /// How many of this node's subjects may lie.
-    faulty: usize,
+    sampler: Sampler,
+    objections: Objections,
 }
 
-impl Rater {
+impl Rating {
     /// `None` if the run has no ratings.
-    pub(super) fn new(run: &Run) -> Option<Rater> {
+    pub(super) fn new(run: &Run) -> Option<Rating> {
         if !run.rules.manifest.has_ratings() {
             return None;
         }
@@ -50,16 +40,13 @@ impl Rater {
         let draws = run.rules.manifest.draws();
         let signature = run.keys.sign(&blake3::derive_key("rumormill v24 rater", &draws.0));
         let secret = KeyedRng::new("rumormill v24 ratings", &draws, &[&signature.0]);
-        Some(Rater {
-            sampler: Sampler::new(secret),
-            opinions: Opinions::new(run.me),
-            drifts: Drifts::default(),
-        })
+        let sampler = Sampler::new(secret, run.rules.manifest.rounds_per_height);
+        Some(Rating { sampler, objections: Objections::new() })
     }
 
     /// This node's ballot in a height.
     pub(super) fn ballot(
-        &mut self,
+        &self,
         run: &Run,
         deciding: &Deciding,
         settings: &HeightSettings,
@@ -69,74 +56,76 @@ impl Rater {
         };
         let circle = Circle::new(settings.roster_len);
         let roster = deciding.state().roster();
-        let id = |origin| roster.id(origin).copied().unwrap_or(NodeId([0; 32]));
-        let subjects = Vec::from_iter(circle.subjects(me).map(id));
-        // The ratings of a member that has left would stay as high as they were early in the run.
-        let duty = settings.subspace().duty.as_ref();
-        let is_on_duty = |own: &Origin| duty.is_some_and(|duty| duty.members.contains(own));
-        let present = Vec::from_iter(circle.subjects(me).filter(is_on_duty).map(id));
-        let keeps = |member: &NodeId| *member == run.me || present.contains(member);
-        self.opinions.keep(keeps);
-        self.drifts.keep(keeps);
-        let faulty = circle.faulty_part(duty.map_or(0, Duty::faulty));
-        let mut objections = self.opinions.objections(&subjects, faulty);
-        let has_like_rows = self.opinions.has_like_rows(&subjects, faulty);
-        let drifting = if has_like_rows { self.drifts.drifting() } else { Vec::new() };
-        for (objection, subject) in objections.iter_mut().zip(&subjects) {
-            if drifting.contains(subject) {
-                *objection = Some(true);
-            }
-        }
-        Ballot::new(&objections)
+        let objection = |subject| self.objections.get(roster.id(subject)?).copied();
+        Ballot::new(&Vec::from_iter(circle.subjects(me).map(objection)))
     }
 }
 
 impl ProjectedTraining {
-    /// The next probes along records of the newest certified height, if they are due.
+    /// The next probes along records of the newest certified heights, if they are due.
     pub(super) fn next_rating(
         &mut self,
         run: &Run,
         deciding: &Deciding,
         now: Time,
-    ) -> Option<Rating> {
+    ) -> Option<RatingJob> {
         let manifest = &run.rules.manifest;
-        let height = deciding.certified().checked_sub(1)?;
-        let settings = deciding.settings(height)?;
+        let Sample { rounds, new_heights } =
+            self.rating.as_mut()?.sampler.next(deciding.certified(), now)?;
+        let settings = deciding.settings(run.rules.height_of(rounds.start))?;
         let duty = settings.subspace().duty.as_ref()?;
         let me = deciding.chain.origin_at(&run.me, settings)?;
         let plan = settings.subspace().spsa?;
-        let round = self.rater.as_mut()?.sampler.round(height, manifest.rounds_per_height, now)?;
-        let to_model = self.to_measured_model(run, round)?;
-        let values = self.probed_values(run, deciding, round.0, |_| true)?;
+        let to_model = self.to_measured_model(run, Round(rounds.start))?;
+        let rounds = self.decoded(run, deciding, rounds);
+        let count = |origin| rounds.iter().map(|(_, values)| values.count(origin)).sum::<usize>();
         let circle = Circle::new(settings.roster_len);
-        let mut heights = Vec::new();
-        if self.rater.as_ref()?.sampler.is_first_job() {
-            heights = self.heights_of(run, deciding, height, circle.subjects(me).chain([me]));
-        }
-        let sampler = &mut self.rater.as_mut()?.sampler;
-        let mut members = Vec::from_iter(circle.subjects(me).filter(|own| values.count(*own) > 0));
-        sampler.keep_some(&mut members);
-        members.extend(Some(me).filter(|me| values.count(*me) > 0));
-        let whole = plan.table.probes();
+        let subjects =
+            Vec::from_iter(circle.subjects(me).filter(|other| duty.members.contains(other)));
+        let mut members = [&subjects[..], &[me]].concat();
+        let heights =
+            new_heights.map(|height| self.heights_of(run, deciding, height, &members)).collect();
+        let sampler = &mut self.rating.as_mut()?.sampler;
+        members.retain(|member| count(*member) > 0);
+        let whole = plan.table.probes() * rounds.len();
+        let id = |origin| deciding.state().roster().id(origin).copied();
+        let rejected = rejected_before(deciding.state(), deciding.certified(), 1);
         let record = |origin: Origin| {
-            let pages = (0..).zip(values.step_along(manifest, origin, whole));
-            let change = |(page, to)| PageChange { round, page, from: [].into(), to };
+            let mut step = Vec::new();
+            for &(round, ref values) in &rounds {
+                let pages = (0..).zip(values.step_along(manifest, origin, whole));
+                step.extend(pages.map(|(page, to)| PageChange {
+                    round,
+                    page,
+                    from: [].into(),
+                    to,
+                }));
+            }
             Some(RatedRecord {
-                member: *deciding.state().roster().id(origin)?,
-                values: values.count(origin),
-                step: pages.map(change).collect(),
+                member: id(origin)?,
+                is_rejected: rejected.contains(&origin),
+                share: count(origin) as f64 / whole as f64,
+                step,
             })
         };
-        let job = RatingJob {
+        Some(RatingJob {
+            rater: run.me,
+            subjects: subjects.into_iter().filter_map(id).collect(),
+            faulty_share: duty.faulty() as f64 / (duty.members.len() - 1).max(1) as f64,
             to_model,
-            rows: (ROW_FACTOR * plan.rows).min(manifest.batch),
+            rows: job::rows(plan.rows, members.len()).min(manifest.batch),
             secret: sampler.rows_secret(),
             sketch_signs: sampler.sketch_signs,
             heights,
             records: members.into_iter().filter_map(record).collect(),
-        };
-        let faulty = circle.faulty_part(duty.faulty());
-        Some(Rating { job, height, whole, faulty })
+        })
+    }
+
+    /// All records of these rounds.
+    fn decoded(&self, run: &Run, deciding: &Deciding, rounds: Range<u64>) -> Vec<(Round, Values)> {
+        let decoded =
+            |round| Some((Round(round), self.probed_values(run, deciding, round, |_| true)?));
+        rounds.filter_map(decoded).collect()
     }
 
     /// The values of those members that have any in a height.
@@ -145,19 +134,18 @@ impl ProjectedTraining {
         run: &Run,
         deciding: &Deciding,
         height: u64,
-        members: impl Iterator<Item = Origin>,
+        members: &[Origin],
     ) -> Vec<MemberHeight> {
-        let decoded =
-            |round| Some((Round(round), self.probed_values(run, deciding, round, |_| true)?));
-        let all = Vec::from_iter(run.rules.rounds_of(height).filter_map(decoded));
+        let all = self.decoded(run, deciding, run.rules.rounds_of(height));
         let of_member = |origin: Origin| {
-            let rounds =
-                all.iter().map(|(round, own)| (*round, own.clipped(&run.rules.manifest, origin)));
+            let rounds = all
+                .iter()
+                .map(|(round, values)| (*round, values.clipped(&run.rules.manifest, origin)));
             let rounds = Vec::from_iter(rounds.filter(|(_, values)| !values.is_empty()));
             let member = *deciding.state().roster().id(origin)?;
             (!rounds.is_empty()).then_some(MemberHeight { member, rounds })
         };
-        members.filter_map(of_member).collect()
+        members.iter().copied().filter_map(of_member).collect()
     }
 
     /// The changes that lead to the model of a round. Members that were ahead have measured without
@@ -172,50 +160,49 @@ impl ProjectedTraining {
     }
 
     /// Takes the results of a job.
-    pub(super) fn on_rated(&mut self, probed: &Probed, now: Time) {
+    pub(super) fn on_rated(&mut self, objections: Objections, now: Time) {
         let task = self.worker.task.take_if(|task| matches!(task, Job::Rate(_)));
-        let (Some(Job::Rate(rating)), Some(rater)) = (task, &mut self.rater) else { return };
+        let (Some(Job::Rate(job)), Some(rating)) = (task, &mut self.rating) else { return };
         let took = now.since(self.worker.since);
-        rater.sampler.note_job(took, now);
+        rating.sampler.note_job(took, now);
+        rating.objections = objections;
         self.stats.rating = self.stats.rating + took;
-        self.stats.forward += probed.saved.len() as u64 + 1;
-        let records = rating.job.records.iter().zip(&probed.saved);
-        let probes = records.map(|(record, &saved)| Rated {
-            member: record.member,
-            share: record.values as f64 / rating.whole as f64,
-            saved,
-        });
-        rater.opinions.add(rating.height, &Vec::from_iter(probes));
-        let heights = rating.job.heights.iter().zip(&probed.sketches);
-        let sketched = heights.map(|(own, sketch)| Sketched {
-            member: own.member,
-            values: own.rounds.iter().map(|(_, values)| values.len()).sum(),
-            sketch,
-        });
-        rater.drifts.add(&Vec::from_iter(sketched), rating.faulty);
+        self.stats.forward += job.records.len() as u64 + 1;
     }
 }
 
-/// The members that the ballots of the last certified height have rejected.
-pub(super) fn last_rejected(state: &RunState) -> &[Origin] {
-    state.last().map_or(&[], |outcome| &outcome.subspace().rejected)
+/// The members that were rejected this number of heights `back` from another one.
+pub(super) fn rejected_before(state: &RunState, height: u64, back: u64) -> &[Origin] {
+    let outcome = height.checked_sub(back).and_then(|earlier| state.outcome(earlier));
+    outcome.map_or(&[], |outcome| &outcome.subspace().rejected)
+}
+
+/// The members whose records of a height have no weight. Until the height is decided, the last
+/// verdict stands in for its own.
+pub(super) fn rejected_so_far(run: &Run, deciding: &Deciding, records: Records<'_>) -> Vec<Origin> {
+    match deciding.certified_digest(records.settings.height) {
+        Some(_) => rejected(&run.rules.manifest, records),
+        None => rejected_before(records.state, deciding.certified(), 1).to_vec(),
+    }
 }
 
 /// The members that the ballots of a decided height reject.
 pub(super) fn rejected(manifest: &Manifest, records: Records<'_>) -> Vec<Origin> {
     let Records { state, settings, .. } = records;
-    let Some(duty) = settings.subspace().duty.as_ref().filter(|_| manifest.has_ratings()) else {
+    if !manifest.has_ratings() {
         return Vec::new();
-    };
+    }
+    let Some(duty) = &settings.subspace().duty else { return Vec::new() };
     let ballot = |&rater: &Origin| {
-        let bytes = records.report(rater).and_then(|own| own.get(BALLOT_START..)?.first_chunk());
+        let bytes =
+            records.report(rater).and_then(|report| report.get(BALLOT_START..)?.first_chunk());
         (rater, bytes.map_or(Ballot::default(), |bytes| Ballot::from_bytes(*bytes)))
     };
-    let raters = duty.members.iter().filter(|own| !state.is_excluded(**own, settings.height));
+    let raters = duty.members.iter().filter(|rater| !state.is_excluded(**rater, settings.height));
     ballot::rejected(
         &Circle::new(settings.roster_len),
         &Vec::from_iter(raters.map(ballot)),
-        last_rejected(state),
+        rejected_before(state, settings.height, 1),
         duty.faulty(),
     )
 }

@@ -6,7 +6,7 @@
 
 use std::sync::Arc;
 
-use super::rating::last_rejected;
+use super::rating::rejected_before;
 use super::records::Records;
 use crate::aggregation::quorum::{Duty, References};
 use crate::base::id::{Height, Origin};
@@ -98,11 +98,11 @@ pub(super) fn attendance(
         let sent = judged().filter(|(within, _)| records.has_values(*within, origin));
         let weights = sent.filter_map(|(_, (_, update))| update.weights.get(origin.index()));
         if let Some(most) = weights.copied().reduce(f64::max) {
-            // Verdicts act two heights later, so the next two are already known.
-            let stays =
-                last_rejected(records.state).contains(&origin) && rejected.contains(&origin);
-            let finding = match records.settings.subspace().rejected.contains(&origin) {
-                true if stays || attended.ongoing() == Some(Finding::Useless) => Finding::Useless,
+            let was_rejected = |back| {
+                rejected_before(records.state, records.settings.height, back).contains(&origin)
+            };
+            let finding = match rejected.contains(&origin) {
+                true if was_rejected(1) && was_rejected(2) => Finding::Useless,
                 true => Finding::Doubted,
                 false if manifest.has_ratings() => Finding::Opposed,
                 false => Finding::Distrusted,

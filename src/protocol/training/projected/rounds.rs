@@ -8,6 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use super::ProjectedTraining;
+use super::rating::rejected_so_far;
 use super::records::{Records, weightless};
 use super::references::{self, Heard};
 use super::searching::Searches;
@@ -285,6 +286,7 @@ impl ProjectedTraining {
         let settings = deciding.settings(run.rules.height_of(round))?;
         let (records, within) = self.records_of(run, deciding, round)?;
         let outer_step = outer_step(&run.rules, round, &records, within);
+        let rejected = rejected_so_far(run, deciding, records);
         let is_mean =
             manifest.subspace.selection == Rule::Mean && manifest.subspace.overrides.rule.is_none();
         if is_mean && manifest.spsa.is_none() {
@@ -327,7 +329,7 @@ impl ProjectedTraining {
             faulty,
             excluded: &excluded,
             reputation: &settings.subspace().reputation,
-            rejected: &settings.subspace().rejected,
+            rejected: &rejected,
         };
         let Some(values) = window.last() else { return Some(RoundUpdate::default()) };
         let mut choice = choose(manifest, &window, candidates);

@@ -5,7 +5,6 @@
 
 use super::agreed::{lengths_after, with_update};
 use super::freshness::Wait;
-use super::rating::Rating;
 use super::{ProjectedTraining, subspace};
 use crate::base::clock::PoissonClock;
 use crate::base::id::Round;
@@ -16,6 +15,7 @@ use crate::protocol::deciding::Deciding;
 use crate::protocol::run::Run;
 use crate::protocol::{Event, Output};
 use crate::spsa::lb8;
+use crate::spsa::rating::job::RatingJob;
 use crate::spsa::update::{PageChange, damping};
 use crate::spsa::worker::Prober;
 use crate::subspace::job::Assignment;
@@ -29,7 +29,7 @@ use crate::subspace::{black_box, pace};
 pub(super) enum Job {
     Measure(Assignment),
     Repeat(Assignment),
-    Rate(Rating),
+    Rate(RatingJob),
     Distance,
     Validate(Vec<PageChange>),
 }
@@ -171,12 +171,13 @@ impl ProjectedTraining {
                 out.push(match &task {
                     Job::Measure(assignment) => Output::Measure(assignment.clone()),
                     Job::Repeat(assignment) => Output::Repeat(assignment.clone()),
-                    Job::Rate(rating) => Output::Rate(rating.job.clone()),
+                    Job::Rate(rating) => Output::Rate(rating.clone()),
                     Job::Distance => Output::Distance,
                     Job::Validate(changes) => Output::Validate(Change::all(changes.clone())),
                 });
+                let ends_wait = !matches!(task, Job::Rate(_));
                 self.worker.task = Some(task);
-                if self.worker.stalled.take().is_some() {
+                if ends_wait && self.worker.stalled.take().is_some() {
                     out.push(Output::Event(Event::Resumed));
                 }
             }
@@ -229,6 +230,12 @@ impl ProjectedTraining {
                 self.worker.enter(rules.first_round(height + 1));
                 continue;
             }
+            let has_time = !self.is_overdue(run) && !run.follows;
+            // A node that waits for a certificate has time for ratings, too.
+            let is_between_records = has_time && self.worker.position == 0;
+            if is_between_records && let Some(rating) = self.next_rating(run, deciding, now) {
+                return Ok(Job::Rate(rating));
+            }
             let Some(settings) = deciding.settings(height) else {
                 let (certified, missing) =
                     (deciding.certified(), deciding.missing(self.rounds.closed));
@@ -241,13 +248,8 @@ impl ProjectedTraining {
             if !run.follows && self.claim_distance(run, deciding, height) {
                 return Ok(Job::Distance);
             }
-            let has_time = !self.is_overdue(run) && !run.follows;
             if has_time && let Some(changes) = self.claim_validation(run, height) {
                 return Ok(Job::Validate(changes));
-            }
-            let is_between_records = has_time && self.worker.position == 0;
-            if is_between_records && let Some(rating) = self.next_rating(run, deciding, now) {
-                return Ok(Job::Rate(rating));
             }
             if self.worker.due.is_some() {
                 return Err(None);

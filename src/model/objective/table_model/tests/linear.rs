@@ -41,7 +41,7 @@ fn losses_agree_with_the_formula() {
         let model = named("linear:0.3", five_rows(bytes));
         let params = narrow(&some_params());
         let slow = slow_loss(&model, &some_params(), &[0, 1, 2, 3, 4]);
-        let (plus, minus) = model.loss_pair(&params, &[0.0; 12], &[0, 1, 2, 3, 4], &mut scratch);
+        let [plus, minus] = model.losses_at([&params, &[0.0; 12]], &[0, 1, 2, 3, 4], &mut scratch);
         assert!((plus - slow).abs() < 1e-6 && minus == 0.5, "{plus} {minus}");
         let whole = model.evaluate(&params, Split::Test, &mut scratch);
         assert!((whole.loss - slow).abs() < 1e-6 && whole.count == 5);

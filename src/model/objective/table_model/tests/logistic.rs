@@ -18,9 +18,9 @@ fn losses_agree_with_the_formula() {
     let loss = mean + 0.25 * (1.5 * 1.5 + 4.0);
     let params = params.map(|value| value as f32);
     let mut scratch = Scratch::default();
-    let pair = model.loss_pair(&params, &[0.0; 3], &[0, 1, 2], &mut scratch);
-    assert!((pair.0 - loss).abs() < 1e-6, "{pair:?} {loss}");
-    assert!((pair.1 - 2f64.ln()).abs() < 1e-7);
+    let pair = model.losses_at([&params, &[0.0; 3]], &[0, 1, 2], &mut scratch);
+    assert!((pair[0] - loss).abs() < 1e-6, "{pair:?} {loss}");
+    assert!((pair[1] - 2f64.ln()).abs() < 1e-7);
     let evaluation = model.evaluate(&params, Split::Test, &mut scratch);
     assert!((evaluation.loss - loss).abs() < 1e-6);
     assert_eq!((evaluation.accuracy, evaluation.count), (2.0 / 3.0, 3));
@@ -30,9 +30,9 @@ fn losses_agree_with_the_formula() {
 fn large_margins_neither_overflow_nor_vanish() {
     let model = named("logistic:0.0", three_rows());
     let mut scratch = Scratch::default();
-    let (wrong, right) = model.loss_pair(&[-1e4, 0.0, 0.0], &[1e4, 0.0, 0.0], &[0], &mut scratch);
+    let [wrong, right] = model.losses_at([&[-1e4, 0.0, 0.0], &[1e4, 0.0, 0.0]], &[0], &mut scratch);
     assert_eq!((wrong, right), (5e3, 0.0));
-    let (nan, _) = model.loss_pair(&[f32::NAN, 0.0, 0.0], &[0.0; 3], &[0], &mut scratch);
+    let [nan, _] = model.losses_at([&[f32::NAN, 0.0, 0.0], &[0.0; 3]], &[0], &mut scratch);
     assert!(nan.is_nan());
 }
 
@@ -83,7 +83,7 @@ fn without_a_bias_the_weights_are_all() {
     let model = named("logistic:0.5:no-bias", three_rows_of_bytes());
     assert_eq!(model.tensors(), [TensorSpec::new("weight", &[2])]);
     let mut scratch = Scratch::default();
-    let (plus, minus) = model.loss_pair(&[1.0, 2.0], &[0.0; 2], &[0, 1, 2], &mut scratch);
+    let [plus, minus] = model.losses_at([&[1.0, 2.0], &[0.0; 2]], &[0, 1, 2], &mut scratch);
     let loss = slow_loss(&model, &[1.0, 2.0], &[0, 1, 2]);
     assert!((plus - loss).abs() < 1e-6 && (minus - 2f64.ln()).abs() < 1e-7);
 }

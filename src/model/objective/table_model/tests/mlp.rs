@@ -18,7 +18,7 @@ fn untrained_softmax_knows_nothing() {
     let network = TableModel::mlp(some_digits(), &[], 0.0);
     let base = network.base(0);
     let mut scratch = Scratch::default();
-    let (plus, minus) = network.loss_pair(&base, &base, &[3, 5], &mut scratch);
+    let [plus, minus] = network.losses_at([&base, &base], &[3, 5], &mut scratch);
     assert!((plus - 10f64.ln()).abs() < 1e-6 && plus == minus, "{plus} {minus}");
     let evaluation = network.evaluate(&base, Split::Test, &mut scratch);
     assert!((evaluation.loss - 10f64.ln()).abs() < 1e-6);
@@ -39,8 +39,9 @@ fn probe_and_evaluation_agree() {
             };
             let (plus, minus) = (shaken(&mut rng), shaken(&mut rng));
             let batch: Vec<u32> = (0..600).collect();
-            let losses = network.loss_pair(&plus, &minus, &batch, &mut scratch);
-            for (params, loss) in [(&plus, losses.0), (&minus, losses.1)] {
+            let losses = network.losses_at([&plus, &minus], &batch, &mut scratch);
+            assert_eq!(network.losses_at([&minus], &batch, &mut scratch), [losses[1]]);
+            for (params, loss) in [(&plus, losses[0]), (&minus, losses[1])] {
                 let whole = network.evaluate(params, Split::Train, &mut scratch).loss;
                 assert!((whole - loss).abs() < 1e-5, "{hidden:?} {whole} {loss}");
             }
@@ -90,7 +91,7 @@ fn losses_that_are_not_finite_flow_through() {
             let mut plus = network.base(0);
             plus.fill(value);
             let minus = network.base(0);
-            let (bad, good) = network.loss_pair(&plus, &minus, &[0, 1], &mut scratch);
+            let [bad, good] = network.losses_at([&plus, &minus], &[0, 1], &mut scratch);
             assert!(!bad.is_finite() && good.is_finite(), "{value}: {bad} {good}");
             assert!(!network.evaluate(&plus, Split::Test, &mut scratch).loss.is_finite());
         }
