@@ -18,7 +18,8 @@
 
 use super::sums::Window;
 use super::trust::AVERAGING_CLIP;
-use super::{Aggregator, Choice, Momenta, Reputation, upper_median};
+use super::{Aggregator, Choice, Limits, Mean, Momenta, Reputation, upper_median};
+use crate::base::id::Origin;
 
 /// The standard deviation of the cosine of two unrelated minibatches' gradients. More slots do not lower it.
 const MINIBATCH_DEVIATION: f64 = 0.3;
@@ -68,6 +69,14 @@ impl Aggregator for Opposition {
 
     fn clip(&self) -> Option<f64> {
         Some(AVERAGING_CLIP)
+    }
+
+    /// A slot that has lost members is noisier than the others. Dividing by the root of their number
+    /// gives all slots the same noise, and the update is normalized anyway.
+    #[inline]
+    fn combine(&self, values: &[(Origin, f64)], weights: &[f64], limits: Limits) -> Option<f64> {
+        let members: f64 = values.iter().map(|(origin, _)| weights[origin.index()]).sum();
+        Some(Mean.combine(values, weights, limits)? * members.sqrt())
     }
 
     fn choose(&self, momenta: &Momenta<'_>, faulty: usize) -> Choice {

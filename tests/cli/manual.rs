@@ -151,10 +151,25 @@ fn the_readmes_topology_runs_spsa() {
 #[test]
 #[ignore = "processes: takes long"]
 fn the_readmes_faulty_peers_are_named_once_each() {
-    let printed = run_all(&Home::empty(), &commands_under("Faulty peers"));
+    let [local, _] = &commands_under("Faulty peers")[..] else { panic!("not two") };
+    let printed = run_all(&Home::empty(), std::slice::from_ref(local));
     assert_eq!(printed.matches("misbehaves on request").count(), 2, "{printed}");
     assert!(printed.contains("IDENTICAL: all 5"), "{printed}");
     assert_eq!(printed.matches("WARN node 5 is left out").count(), 1, "{printed}");
+}
+
+#[test]
+#[ignore = "processes: takes long"]
+fn the_readmes_study_finds_that_the_defense_holds() {
+    let [_, study] = &commands_under("Faulty peers")[..] else { panic!("not two") };
+    let home = Home::empty();
+    let running = Running::start(&mut shell(&home, study));
+    // On a busy machine, all runs together take longer than one wait may.
+    for run in 1..=12 {
+        running.wait_for(&format!("run {run} of 12 "));
+    }
+    let ended = running.end();
+    assert!(ended.code == 0 && ended.stdout.contains("DEFENSE HOLDS"), "{ended:#?}");
 }
 
 #[test]

@@ -35,7 +35,7 @@ fn ratings_find_a_clique_that_momenta_do_not_show() {
     let scores = [&rated, &unrated].map(accuracy);
     assert!(scores[0] > scores[1] + 0.03, "{scores:?}");
     let rounds = left_out(&rated);
-    assert!(rounds[..5] == [0; 5] && rounds[5..].iter().all(|own| *own > 100), "{rounds:?}");
+    assert!(rounds[..5] == [0; 5] && rounds[5..].iter().all(|rounds| *rounds > 100), "{rounds:?}");
     let stats = rated.protocol(0).stats();
     let share = stats.rating.as_secs_f64() / stats.running.as_secs_f64();
     assert!(share > 0.0 && share < 0.1, "{share}");
@@ -43,10 +43,32 @@ fn ratings_find_a_clique_that_momenta_do_not_show() {
 
 #[test]
 #[ignore = "longer: takes a few seconds"]
-fn members_that_send_pure_noise_are_left_out_in_most_rounds() {
+fn members_that_send_pure_noise_are_left_out_early_and_stay_out() {
     let flags = "--nodes 10 --family complete --shards iid --rounds 200 --probes 96";
     let rounds = left_out(&finished(&plan(&format!("{flags} --faulty 3:random")), |_| ()));
-    assert!(rounds[7..].iter().sum::<u64>() > 300, "{rounds:?}");
+    assert!(rounds[..7] == [0; 7] && rounds[7..].iter().all(|rounds| *rounds > 160), "{rounds:?}");
+}
+
+#[test]
+#[ignore = "longer: takes a few seconds"]
+fn liars_that_behave_while_they_are_left_out_do_not_get_back_in() {
+    let flags = format!("{SEVEN} --probes 96 --seed 6 --faulty 2:relapse");
+    let rounds = left_out(&finished(&plan(&flags), |_| ()));
+    assert!(rounds[..5] == [0; 5] && rounds[5..].iter().all(|rounds| *rounds > 160), "{rounds:?}");
+}
+
+#[test]
+#[ignore = "longer: takes a few seconds"]
+fn honest_members_count_although_tiny_shards_disagree_at_the_optimum() {
+    let home = Home::new();
+    home.run("example", 0);
+    let data = home.path("mine.csv");
+    let flags = format!("--data {} --model softmax --shards iid --nodes 5", data.display());
+    for seed in [6, 8] {
+        let rounds =
+            left_out(&finished(&plan(&format!("{flags} --rounds 400 --seed {seed}")), |_| ()));
+        assert!(rounds.iter().sum::<u64>() <= 5 * 400 / 100, "{rounds:?}");
+    }
 }
 
 #[test]
@@ -54,7 +76,7 @@ fn members_that_send_pure_noise_are_left_out_in_most_rounds() {
 fn a_steady_push_is_found_although_each_record_helps() {
     let network = finished(&plan(&format!("{SEVEN} --batch 128 --faulty 2:inflate")), |_| ());
     let rounds = left_out(&network);
-    assert!(rounds[..5] == [0; 5] && rounds[5..].iter().all(|own| *own > 140), "{rounds:?}");
+    assert!(rounds[..5] == [0; 5] && rounds[5..].iter().all(|rounds| *rounds > 140), "{rounds:?}");
 }
 
 #[test]

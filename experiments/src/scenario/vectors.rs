@@ -136,7 +136,7 @@ impl<'a> Oracle<'a> {
         }
         let moment = Moment { round: (1000.0 * part) as u64, rounds: 1000 };
         if lie.is_adaptive() {
-            return own.copy_from_slice(&lie.adapt(&others, own, faulty));
+            return own.copy_from_slice(&lie.adapt(&others, own, faulty, moment));
         }
         for (k, own) in own.iter_mut().enumerate() {
             let values = others.iter().map(|vector| vector[k]);

@@ -1,15 +1,15 @@
 //! Whether a member's records lower the rater's loss: a sequential test for each member.
 //!
-//! The test is a CUSUM. It adds up the log-likelihood ratio of "these records are noise" against
+//! The test is a CUSUM. It adds up the log-likelihood ratio of "these records are mostly noise" against
 //! "they are as useful as the usual ones":
 //!
 //! ```text
 //! rating_i    = the loss that i's records save per value, over the job's median magnitude
 //! usual       = the median rating, without the f best and the f worst members of earlier jobs
-//! evidence_i += mean(usual) · (usual / 2 − rating_i) / variance
+//! evidence_i += mean(usual) · (0.6 · usual − rating_i) / variance
 //! ```
 //!
-//! Early in a run, gradients are large, and a single job can decide. Near the optimum, a job tells
+//! Early in a run, gradients are large, and two jobs can decide. Near the optimum, a job tells
 //! little and adds little. So a liar does not get back in only because ratings have become noisy.
 //!
 //! With unlike rows, honest records of others do not help the rater either. Its own records then
@@ -27,19 +27,21 @@ const DECAY: f64 = 0.9;
 /// No probe counts for more than this many median magnitudes of its job.
 const CLIP: f64 = 3.0;
 
-/// A member needs this part of the usual rating: halfway between pure noise and an honest record.
-const USEFUL_MIN: f64 = 0.5;
+/// A member needs this part of the usual rating. At about half, a record's gradient makes up for its
+/// noise. The bar is a little higher, because a liar's gradient may be a copy that adds nothing.
+const USEFUL_MIN: f64 = 0.6;
 
 /// A few ratings can be close to each other by chance, so their variance has a floor.
 const VARIANCE_MIN: f64 = 1.0 / 16.0;
 
-/// The evidence above which a rater objects, and that with which a member passes a job. The first
-/// stands for odds of about 150 to 1.
+/// A rater objects above this evidence, which stands for odds of about 150 to 1.
 const EVIDENCE_TO_OBJECT: f64 = 5.0;
-const EVIDENCE_TO_PASS: f64 = 2.0;
+
+/// No single job leads to an objection. An honest member may have had an old model in its rounds.
+const JOB_EVIDENCE_MAX: f64 = 3.0;
 
 /// A verdict comes some heights after a lie, so a liar could lie whenever it counts, and behave
-/// while it does not. An objection thus lasts for this number of passed jobs, times the number of
+/// while it does not. An objection thus outlasts its evidence by this number of jobs, times the number of
 /// objections so far, of which a few count.
 const PROBATION_JOBS: u32 = 10;
 const OBJECTIONS_MAX: u32 = 4;
@@ -130,7 +132,7 @@ impl Opinion {
                 self.objections = OBJECTIONS_MAX.min(self.objections + 1);
             }
             self.probation = PROBATION_JOBS * self.objections;
-        } else if self.evidence <= EVIDENCE_TO_PASS {
+        } else {
             self.probation = self.probation.saturating_sub(1);
         }
     }
@@ -176,7 +178,8 @@ impl Usefulness {
             let opinion =
                 self.opinions.entry(probe.member).or_insert(Opinion::new(probe.is_rejected));
             opinion.rating.add(probe.rating(unit), probe.share);
-            opinion.add_evidence(weight * probe.share * (bar - probe.rating(unit)));
+            let evidence = weight * probe.share * (bar - probe.rating(unit));
+            opinion.add_evidence(evidence.min(JOB_EVIDENCE_MAX));
         }
     }
 
@@ -285,9 +288,11 @@ mod tests {
     }
 
     #[test]
-    fn one_clear_job_decides_and_noisy_ones_do_not_undo_that() {
+    fn two_clear_jobs_decide_and_noisy_ones_do_not_undo_that() {
         let mut rater = FirstMember::new(0.1);
+        assert!(rater.after(1, TWO_IDLE).is_empty());
         assert_eq!(rater.after(1, TWO_IDLE), [5, 6]);
+        rater.after(1, TWO_IDLE);
         rater.noise = 4.0;
         assert_eq!(rater.after(20, TWO_IDLE), [5, 6]);
     }
