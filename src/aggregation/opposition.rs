@@ -1,4 +1,4 @@
-//! MoNNA for SPSA: the mean of all members, except those whose momenta most others oppose.
+//! MoNNA for SPSA: all members count, except those whose momenta most others oppose.
 //!
 //! A probe is mostly noise, and liars that copy the noise of some honest members become their nearest
 //! neighbors. So nearness alone earns nothing here, and nobody is left out only because others are
@@ -14,7 +14,8 @@
 //!
 //! Members with unlike rows agree only early in a run, and later a liar looks like one of them. So
 //! [the sum of its scores](Reputation::totals) is kept, each weighted by how much there was to
-//! agree on. A member is also left out while that sum is clearly negative.
+//! agree on. Scores far below the usual one count in any case. A member is also left out while
+//! that sum is clearly negative.
 
 use super::sums::Window;
 use super::trust::AVERAGING_CLIP;
@@ -48,12 +49,14 @@ pub struct Opposition;
 
 impl Opposition {
     /// Adds the scores of a certified round to the members' sums. Their weight is the best score that
-    /// `faulty` liars cannot have chosen.
+    /// `faulty` liars cannot have chosen, plus a fixed one for a plain lie.
     pub fn remember(reputation: &mut Reputation, scores: &[f64], faulty: usize) {
         let mut sorted = scores.to_vec();
         sorted.sort_by(|a, b| b.total_cmp(a));
         let agreement = sorted.get(faulty).map_or(0.0, |score| score.max(0.0));
-        let usual = upper_median(scores.iter().copied()).unwrap_or(0.0);
+        // A score is exactly zero if its member is away.
+        let usual =
+            upper_median(scores.iter().copied().filter(|score| *score != 0.0)).unwrap_or(0.0);
         for (total, &score) in reputation.totals_mut(scores.len()).zip(scores) {
             let plain = (score - usual.min(0.0) + PLAIN_MARGIN).min(0.0);
             let sum = total.max(DECAY * *total) + agreement * score + PLAIN_WEIGHT * plain;
@@ -189,6 +192,11 @@ mod tests {
         let lie = ([-0.05, -0.05, -0.05, -0.5], 10);
         assert_eq!(remembered(&[lie, ([0.0; 4], 100)]), [3]);
         assert!(remembered(&[lie, ([0.1; 4], 30)]).is_empty());
+    }
+
+    #[test]
+    fn members_that_are_away_do_not_make_the_usual_score() {
+        assert!(remembered(&[([-0.3, -0.3, 0.0, 0.0], 100)]).is_empty());
     }
 
     #[test]

@@ -48,7 +48,8 @@ impl MemberAttendance {
     pub fn lasting(&self) -> Option<Finding> {
         let is_from_start = self.is_left_out() && self.streak == self.judged;
         let is_confirmed = self.finding == Some(Finding::Useless);
-        self.ongoing().filter(|_| is_from_start || is_confirmed || self.streak >= STREAK_MIN)
+        let lasts = is_from_start || is_confirmed || self.streak >= STREAK_MIN;
+        if lasts { self.ongoing() } else { None }
     }
 
     /// The finding with which the run's last lines name the member, if they do.

@@ -5,7 +5,7 @@
 //! 2. Members are compared in the slots that they share ([`Values::sums`]).
 //! 3. The run's rule weighs them by these sums over the last rounds ([`choose`]). By default, that is
 //!    MoNNA's momentum and nearest neighbors (`aggregation/opposition.rs`).
-//! 4. The values of the members with weight are averaged in each slot ([`Values::update`]).
+//! 4. The values of the members with weight are combined in each slot ([`Values::update`]).
 
 use std::sync::Arc;
 
@@ -199,7 +199,7 @@ fn spare_small_members(weights: &mut [f64], round: &RoundRecords, candidates: Ca
     for (origin, weight) in (0..).map(Origin).zip(weights) {
         let reputation = candidates.reputation.get(origin.index()).copied().flatten();
         if (1..usual / SMALL).contains(&counts[origin.index()])
-            && reputation.is_none_or(|own| own >= SMALL_REPUTATION_MIN)
+            && reputation.is_none_or(|value| value >= SMALL_REPUTATION_MIN)
             && !candidates.excluded.contains(&origin)
         {
             *weight = weight.max(least);

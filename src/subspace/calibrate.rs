@@ -158,7 +158,7 @@ impl<'a> RangeTest<'a> {
         let plan = RoundPlan::new(manifest, manifest.founders.count(), None);
         // Costly probes are as few as in the subspace method. Cheap ones are those of a whole round.
         let is_cheap = manifest.has_cheap_probes() && objective.batched_probes().is_some();
-        let plan = plan.filter(|_| is_cheap);
+        let plan = if is_cheap { plan } else { None };
         let count = match gradient {
             Gradient::Backprop => slot_order.slots(),
             Gradient::Probe => plan.map_or(PROBES, |plan| plan.table.directions()),

@@ -25,7 +25,7 @@ const ROUNDS: u64 = 2;
 /// A job has this many times the rows of a probe, since its noise adds to that of the records.
 const ROW_FACTOR: usize = 4;
 
-/// With more records, a job has fewer rows. So it has fewer passes than a member's own record has probes.
+/// With more records, a job has fewer rows, so that it takes about as long.
 const FULL_ROWS_RECORDS_MAX: usize = 16;
 
 /// The rows of a job with this number of `records`, if an ordinary probe has `probe_rows`.
@@ -53,7 +53,7 @@ pub struct RatingJob {
     pub records: Vec<RatedRecord>,
     /// The signs of the rater's [sketches](super::drift). They are secret, too.
     pub sketch_signs: Page,
-    /// What is to be sketched. These are the heights that were certified since the last job.
+    /// What is to be sketched. These are the newest heights that were certified since the last job.
     pub heights: Vec<Vec<MemberHeight>>,
 }
 
@@ -107,7 +107,7 @@ pub(crate) struct Sampler {
 pub(crate) struct Sample {
     /// The rounds that it probes. They are in one height.
     pub(crate) rounds: Range<u64>,
-    /// The heights that no job has sketched yet.
+    /// Those of the newest heights that no job has sketched yet.
     pub(crate) new_heights: Range<u64>,
 }
 

@@ -54,7 +54,8 @@ pub(crate) fn run(args: &FaultArgs) -> Result<u8> {
         ),
         _ => {
             let members = super::peers::members_of(&directory).unwrap_or_default();
-            let cause = members.iter().find(|member| member.is_here).and_then(|own| own.cause);
+            let cause =
+                members.iter().find(|member| member.is_here).and_then(|member| member.cause);
             let but = cause.map(|cause| {
                 format!(
                     ", but {}. Stop it, and start a node with a new data directory",

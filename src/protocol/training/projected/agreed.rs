@@ -143,7 +143,8 @@ impl MethodRules for ProjectedRules {
             let pairs = black_box.counted_pairs(quotas, manifest.faulty_of(active.len()));
             assignment_len = assignment_len.min(pairs);
         }
-        let spsa = RoundPlan::new(manifest, active.len(), before.and_then(|own| own.size_next));
+        let spsa =
+            RoundPlan::new(manifest, active.len(), before.and_then(|outcome| outcome.size_next));
         let mut first_quota = manifest.probes();
         if let Some(plan) = spsa {
             assignment_len = plan.table.probes();

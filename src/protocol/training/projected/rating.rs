@@ -70,12 +70,12 @@ impl ProjectedTraining {
         now: Time,
     ) -> Option<RatingJob> {
         let manifest = &run.rules.manifest;
-        let Sample { rounds, new_heights } =
-            self.rating.as_mut()?.sampler.next(deciding.certified(), now)?;
-        let settings = deciding.settings(run.rules.height_of(rounds.start))?;
+        let settings = deciding.settings(deciding.certified().checked_sub(1)?)?;
         let duty = settings.subspace().duty.as_ref()?;
         let me = deciding.chain.origin_at(&run.me, settings)?;
-        let plan = settings.subspace().spsa?;
+        let Sample { rounds, new_heights } =
+            self.rating.as_mut()?.sampler.next(deciding.certified(), now)?;
+        let plan = deciding.settings(run.rules.height_of(rounds.start))?.subspace().spsa?;
         let to_model = self.to_measured_model(run, Round(rounds.start))?;
         let rounds = self.decoded(run, deciding, rounds);
         let count = |origin| rounds.iter().map(|(_, values)| values.count(origin)).sum::<usize>();
@@ -177,8 +177,8 @@ pub(super) fn rejected_before(state: &RunState, height: u64, back: u64) -> &[Ori
     outcome.map_or(&[], |outcome| &outcome.subspace().rejected)
 }
 
-/// The members whose records of a height have no weight. Until the height is decided, the last
-/// verdict stands in for its own.
+/// The members whose records of a height have no weight. Until the height is decided, a round gets
+/// the last verdict that is known when it is aggregated.
 pub(super) fn rejected_so_far(run: &Run, deciding: &Deciding, records: Records<'_>) -> Vec<Origin> {
     match deciding.certified_digest(records.settings.height) {
         Some(_) => rejected(&run.rules.manifest, records),

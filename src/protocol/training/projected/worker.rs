@@ -231,12 +231,12 @@ impl ProjectedTraining {
                 continue;
             }
             let has_time = !self.is_overdue(run) && !run.follows;
-            // A node that waits for a certificate has time for ratings, too.
             let is_between_records = has_time && self.worker.position == 0;
-            if is_between_records && let Some(rating) = self.next_rating(run, deciding, now) {
-                return Ok(Job::Rate(rating));
-            }
             let Some(settings) = deciding.settings(height) else {
+                // A node that waits for a certificate has time for ratings.
+                if is_between_records && let Some(rating) = self.next_rating(run, deciding, now) {
+                    return Ok(Job::Rate(rating));
+                }
                 let (certified, missing) =
                     (deciding.certified(), deciding.missing(self.rounds.closed));
                 return Err(Some(format!("height {certified} is not certified: {missing}")));
@@ -250,6 +250,9 @@ impl ProjectedTraining {
             }
             if has_time && let Some(changes) = self.claim_validation(run, height) {
                 return Ok(Job::Validate(changes));
+            }
+            if is_between_records && let Some(rating) = self.next_rating(run, deciding, now) {
+                return Ok(Job::Rate(rating));
             }
             if self.worker.due.is_some() {
                 return Err(None);
