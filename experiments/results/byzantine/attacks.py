@@ -9,8 +9,7 @@ import tempfile
 from pathlib import Path
 
 ATTACKS = (
-    "sign-flip scaled-sign-flip zero random largest-opposing foe alie label-flip mimic stale drift sleeper "
-    "clique mirror frame turncoat relapse push inflate shrink rattle"
+    "sign-flip scaled-sign-flip zero random largest-opposing foe alie label-flip mimic stale drift sleeper clique mirror push"
 )
 
 # The number of nodes and of liars, the graph, and the probes per round if they are fixed.

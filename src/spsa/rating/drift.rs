@@ -38,6 +38,9 @@ const USUAL_FACTOR: f64 = 1.5;
 /// The tail is longer by this multiple of the standard deviation over the noise.
 const TAIL: f64 = 10.0;
 
+/// Below this cosine, two momenta are a push and the answer to it.
+const OPPOSITE_COSINE: f64 = -0.5;
+
 /// Adds up parameters with secret signs, so that no liar can hide a push from the sums.
 pub(crate) struct Sketcher {
     /// The sums of the page's signs times the secret ones, for each place in a period.
@@ -107,8 +110,16 @@ impl Momentum {
         self.variance = f64::from(DECAY).powi(4) * self.variance + added_excess.powi(2);
     }
 
+    fn dot(&self, other: &Momentum) -> f64 {
+        self.sum.iter().zip(&other.sum).map(|(a, b)| f64::from(a * b)).sum()
+    }
+
     fn excess(&self) -> f64 {
-        self.sum.iter().map(|value| f64::from(*value).powi(2)).sum::<f64>() - self.noise
+        self.dot(self) - self.noise
+    }
+
+    fn opposes(&self, other: &Momentum) -> bool {
+        self.dot(other) < OPPOSITE_COSINE * (self.dot(self) * other.dot(other)).sqrt()
     }
 }
 
@@ -146,7 +157,8 @@ impl Drifts {
         self.momenta.retain(|member, _| keeps(member));
     }
 
-    /// The members whose records lead away from those of the others.
+    /// The members whose records lead away from those of the others, and those that pull the opposite
+    /// way. A push against one member's rows makes that member drift, too.
     pub(crate) fn drifting(&self) -> Vec<NodeId> {
         if self.momenta.is_empty() {
             return Vec::new();
@@ -158,11 +170,11 @@ impl Drifts {
             let by_chance = tail * (CHANCE * deviation).max(USUAL_FACTOR * usual);
             momentum.excess() - usual > by_chance.max(NOISE_SHARE * momentum.noise)
         };
-        self.momenta
-            .iter()
-            .filter(|(_, momentum)| drifts(momentum))
-            .map(|(member, _)| *member)
-            .collect()
+        let drifting = Vec::from_iter(self.momenta.values().filter(|momentum| drifts(momentum)));
+        let involved = self.momenta.iter().filter(|(_, momentum)| {
+            drifts(momentum) || drifting.iter().any(|other| momentum.opposes(other))
+        });
+        involved.map(|(member, _)| *member).collect()
     }
 }
 

@@ -34,14 +34,65 @@ impl Rater {
         let (own, others): (Vec<_>, Vec<_>) = probes.partition(|probe| probe.member == job.rater);
         self.usefulness.add(own.first(), &others, job.faulty_among(others.len()));
 
+        let faulty = job.faulty_among(job.subjects.len());
         for height in sketches {
-            self.drifts.add(height, job.faulty_among(job.subjects.len()));
+            self.drifts.add(height, faulty);
         }
 
         let mut objections = self.usefulness.objections();
         if self.usefulness.has_like_rows() {
-            objections.extend(self.drifts.drifting().into_iter().map(|member| (member, true)));
+            // If more members drift than may lie, the most useful ones only answer a push.
+            let mut drifting = self.drifts.drifting();
+            drifting.retain(|member| *member != job.rater);
+            drifting
+                .sort_by(|a, b| self.usefulness.rating(a).total_cmp(&self.usefulness.rating(b)));
+            drifting.truncate(faulty);
+            objections.extend(drifting.into_iter().map(|member| (member, true)));
         }
         objections
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::job::RatedRecord;
+    use super::*;
+    use crate::base::id::{NodeId, Round, RunId};
+    use crate::base::sample::KeyedRng;
+    use crate::model::direction::Page;
+
+    #[test]
+    fn a_push_against_an_honest_member_is_blamed_on_the_less_useful_side() {
+        let members = [0, 1, 2, 3, 4, 5, 6].map(|index| NodeId([index; 32]));
+        let record =
+            |member| RatedRecord { member, is_rejected: false, share: 1.0, step: Vec::new() };
+        let job = RatingJob {
+            rater: members[0],
+            subjects: members[1..].to_vec(),
+            faulty_share: 2.0 / 6.0,
+            to_model: Vec::new(),
+            rows: 1,
+            secret: 0,
+            records: members.map(record).to_vec(),
+            sketch_signs: Page::new(&RunId([0; 32]), Round(0), 0),
+            heights: Vec::new(),
+        };
+        let saved = [1.0, 1.0, 1.0, 1.0, 1.0, 0.8, 0.8];
+        let pushes = [0.0, 1.0, 0.0, 0.0, 0.0, -0.5, -0.5];
+        let mut rng = KeyedRng::from_seed("test", 1, 0);
+        let mut rater = Rater::default();
+        let mut objections = Objections::new();
+        for _ in 0..10 {
+            let height = members.into_iter().zip(pushes).map(|(member, push)| Sketched {
+                member,
+                values: 96,
+                sketch: (0..2048).map(|_| push + rng.symmetric(1.0)).collect(),
+            });
+            objections = rater.judge(&job, &saved, &[height.collect()]);
+        }
+        assert_eq!(
+            Vec::from_iter(objections.into_values()),
+            [false, false, false, false, true, true]
+        );
     }
 }

@@ -205,6 +205,11 @@ impl Usefulness {
         self.gap.weight > 0.0 && self.gap.mean < LIKE_GAP_MAX
     }
 
+    /// A member's mean rating, or zero if it has none.
+    pub(super) fn rating(&self, member: &NodeId) -> f64 {
+        self.opinions.get(member).map_or(0.0, |opinion| opinion.rating.mean)
+    }
+
     pub(super) fn objections(&self) -> Objections {
         self.opinions.iter().map(|(member, opinion)| (*member, opinion.objects())).collect()
     }

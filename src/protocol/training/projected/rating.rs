@@ -76,7 +76,7 @@ impl ProjectedTraining {
         let Sample { rounds, new_heights } =
             self.rating.as_mut()?.sampler.next(deciding.certified(), now)?;
         let plan = deciding.settings(run.rules.height_of(rounds.start))?.subspace().spsa?;
-        let to_model = self.to_measured_model(run, Round(rounds.start))?;
+        let to_model = self.to_measured_model(run, &rounds)?;
         let rounds = self.decoded(run, deciding, rounds);
         let count = |origin| rounds.iter().map(|(_, values)| values.count(origin)).sum::<usize>();
         let circle = Circle::new(settings.roster_len);
@@ -148,13 +148,14 @@ impl ProjectedTraining {
         members.iter().copied().filter_map(of_member).collect()
     }
 
-    /// The changes that lead to the model of a round. Members that were ahead have measured without
-    /// the last updates before it. Half of these count, which is as fair to them as to the others.
-    fn to_measured_model(&self, run: &Run, round: Round) -> Option<Vec<PageChange>> {
+    /// The changes that lead to the mean model at which these rounds were measured. Members that were
+    /// ahead have lacked the last updates, and the middle is as fair to them as to the others. No
+    /// update of these rounds is in it, since that would depend on the rated records.
+    fn to_measured_model(&self, run: &Run, rounds: &Range<u64>) -> Option<Vec<PageChange>> {
         let rules = &run.rules;
-        let oldest = (round.0 + 1).saturating_sub(rules.manifest.subspace.staleness.into());
-        let mut changes = self.take_back_from(rules, round)?;
-        let last = self.rounds.between(rules, round.0, oldest)?;
+        let oldest = rounds.end.saturating_sub(rules.manifest.subspace.staleness.into());
+        let mut changes = self.take_back_from(rules, Round(rounds.start))?;
+        let last = self.rounds.between(rules, rounds.start, oldest.min(rounds.start))?;
         changes.extend(last.iter().map(PageChange::halved));
         Some(changes)
     }
