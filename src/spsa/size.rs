@@ -23,11 +23,11 @@ const QUEUE_S: f64 = 0.25;
 /// Full links never shorten a record below this length. Signatures would outweigh what that saves.
 const LINK_PROBES_MIN: f64 = 256.0;
 
-/// So many bytes per round cost nothing. With a tiny model, all members thus probe all slots.
+/// A round of up to this number of bytes costs nothing. With a tiny model, all members thus probe all slots.
 const FREE_BYTES: usize = 2048;
 
 /// Members that join make a height no longer than this, even with fixed probes. Checkpoints have
-/// room for so much.
+/// room for such a height.
 const JOINED_HEIGHT_BYTES: usize = 1 << 19;
 
 /// The largest factor of a probe's rows.

@@ -10,7 +10,7 @@ use crate::base::id::Origin;
 
 const LANES: usize = 8;
 
-/// The sums of pairs are merged when there are so many, because small blocks can make millions.
+/// The sums of pairs are merged when they reach this number, because small blocks can make millions.
 const UNMERGED_MAX: usize = 1 << 16;
 
 /// The values of one member in one block. It may have measured only the block's beginning.

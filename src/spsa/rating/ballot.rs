@@ -37,7 +37,7 @@ impl Circle {
         (next..next + self.subjects_len()).map(|at| self.members[at % self.members.len()])
     }
 
-    /// How many of a member's raters may lie if so many of all members may.
+    /// How many of a member's raters may lie if `faulty` of all members may.
     fn faulty_part(&self, faulty: usize) -> usize {
         (faulty * self.subjects_len()).div_ceil(self.members.len().saturating_sub(1).max(1))
     }

@@ -15,7 +15,7 @@ const TIME_SHARE: f64 = 0.08;
 /// Heights are often certified in bursts, so unused time is saved up for this number of jobs.
 const SAVED_JOBS_MAX: f64 = 3.0;
 
-/// Jobs are on the newest heights. So many of them can be certified at once.
+/// Jobs are on the newest heights. At most this number of heights is certified at once.
 const HEIGHTS_MAX: u64 = 2;
 
 /// A probe follows the sum of a member's records in this number of rounds. Their noise adds up more

@@ -247,7 +247,7 @@ mod tests {
             FirstMember { usefulness: Usefulness::default(), rng, noise, rejected: None }
         }
 
-        /// Its objections after more jobs, in which the members' records save so much on average.
+        /// Its objections after more jobs, in which the members' records have `saved` this on average.
         fn after(&mut self, jobs: usize, saved: [f64; 7]) -> Vec<u8> {
             for _ in 0..jobs {
                 let probes = Vec::from_iter((0..).zip(saved).map(|(member, saved)| Rated {
