@@ -25,6 +25,10 @@ use crate::base::id::Origin;
 /// The standard deviation of the cosine of two unrelated minibatches' gradients. More slots do not lower it.
 const MINIBATCH_DEVIATION: f64 = 0.3;
 
+/// The median of many cosines is surer than one of them. Beyond this number of other members, its
+/// variance counts as falling with their number.
+const FEW_OTHERS: f64 = 9.0;
+
 /// Members with unlike rows oppose each other a little. A liar does so by this much more than is usual.
 const MARGIN: f64 = 0.15;
 
@@ -94,7 +98,8 @@ impl Aggregator for Opposition {
             trust[member] = window.correlation(member, neighbor);
             let rounds = momenta.rounds_of(member).min(momenta.rounds_of(neighbor));
             let slots = window.slots[member * window.origins + neighbor];
-            let chance = (MINIBATCH_DEVIATION * MINIBATCH_DEVIATION / rounds + 1.0 / slots).sqrt();
+            let of_pair = MINIBATCH_DEVIATION * MINIBATCH_DEVIATION / rounds + 1.0 / slots;
+            let chance = (of_pair * (FEW_OTHERS / (members.len() - 1) as f64).min(1.0)).sqrt();
             if trust[member] < -chance {
                 opposed.push(member);
             }

@@ -13,6 +13,7 @@ use rumormill_simulator::network::Action;
 use super::spsa::{accuracy, finished, plan};
 use crate::support::Home;
 
+const FORTY: &str = "--nodes 40 --family ring --shards iid --probes 96 --seed 31";
 const SEVEN: &str = "--nodes 7 --shards iid --rounds 200";
 
 /// The rounds in which each member was left out.
@@ -47,6 +48,23 @@ fn members_that_send_pure_noise_are_left_out_early_and_stay_out() {
     let flags = "--nodes 10 --family complete --shards iid --rounds 200 --probes 96";
     let rounds = left_out(&finished(&plan(&format!("{flags} --faulty 3:random")), |_| ()));
     assert!(rounds[..7] == [0; 7] && rounds[7..].iter().all(|rounds| *rounds > 160), "{rounds:?}");
+}
+
+#[test]
+#[ignore = "longer: takes a few seconds"]
+fn among_forty_members_flipped_signs_are_found_before_any_rating() {
+    let flags = format!("{FORTY} --rounds 16 --faulty 13:sign-flip");
+    let rounds = left_out(&finished(&plan(&flags), |_| ()));
+    assert!(rounds[27..].iter().sum::<u64>() > 13 * 16 / 2, "{rounds:?}");
+}
+
+#[test]
+#[ignore = "longer: takes a few seconds"]
+fn a_verdict_against_many_liars_causes_no_rollback() {
+    let flags = format!("{FORTY} --rounds 112 --decay-from 100 --faulty 13:label-flip");
+    let network = finished(&plan(&flags), |_| ());
+    assert_eq!(network.protocol(0).state().guard().unwrap().rollbacks(), 0);
+    assert!(left_out(&network)[27..].iter().all(|rounds| *rounds >= 48));
 }
 
 #[test]

@@ -2,7 +2,8 @@
 //!
 //! A member is *rejected* if most of its raters object to it. Fewer than a third of liars can thus
 //! neither frame a member nor shield one by themselves. An opinion that is missing counts for the
-//! last verdict, so that a late report changes nothing.
+//! last verdict, so that a late report changes nothing. Rejected members have no vote, so liars that
+//! were found can neither help each other back in, nor bring honest members near a majority.
 
 use crate::base::id::Origin;
 
@@ -88,9 +89,10 @@ pub(crate) fn rejected(
 ) -> Vec<Origin> {
     let mut raters = vec![0; circle.members.len()];
     let mut objections = vec![0; circle.members.len()];
-    for &(rater, ballot) in ballots {
+    let was_rejected = |member: &Origin| before.binary_search(member).is_ok();
+    for &(rater, ballot) in ballots.iter().filter(|(rater, _)| !was_rejected(rater)) {
         for (bit, subject) in circle.subjects(rater).enumerate() {
-            let objects = ballot.objection(bit).unwrap_or(before.binary_search(&subject).is_ok());
+            let objects = ballot.objection(bit).unwrap_or(was_rejected(&subject));
             raters[subject.index()] += 1;
             objections[subject.index()] += usize::from(objects);
         }
@@ -145,6 +147,14 @@ mod tests {
     fn one_honest_rater_that_errs_changes_nothing() {
         let opinion = |rater, subject| Some((1..5).contains(&rater) != (subject < 5));
         assert_eq!(rejected_of(7, &[], opinion), [5, 6]);
+    }
+
+    #[test]
+    fn rejected_members_have_no_vote() {
+        // Two honest raters err about all members, and the liars agree with them.
+        let opinion = |rater, subject| Some((2..5).contains(&rater) != (subject < 5));
+        assert_eq!(rejected_of(7, &[5, 6], opinion), [5, 6]);
+        assert!(rejected_of(7, &[], opinion).iter().all(|member| *member < 5));
     }
 
     #[test]

@@ -3,6 +3,7 @@
 use super::drift::{Drifts, Sketched};
 use super::job::{Objections, RatingJob};
 use super::usefulness::{Rated, Usefulness};
+use crate::base::id::NodeId;
 
 /// What a member remembers of its jobs. It is not stored, so after a restart the member begins with
 /// the run's last verdict.
@@ -10,6 +11,8 @@ use super::usefulness::{Rated, Usefulness};
 pub(crate) struct Rater {
     usefulness: Usefulness,
     drifts: Drifts,
+    /// Whether the usual member has ever seemed to have rows like the rater's.
+    had_like_rows: bool,
 }
 
 impl Rater {
@@ -40,10 +43,17 @@ impl Rater {
         }
 
         let mut objections = self.usefulness.objections();
-        if self.usefulness.has_like_rows() {
-            // If more members drift than may lie, the most useful ones only answer a push.
+        let has_like_rows = self.usefulness.has_like_rows();
+        self.had_like_rows |= has_like_rows;
+        if self.had_like_rows {
+            // Once small shards are learned by heart, they look unlike. Drift then only keeps a verdict.
+            let is_rejected = |member: &NodeId| {
+                job.records.iter().any(|record| record.member == *member && record.is_rejected)
+            };
             let mut drifting = self.drifts.drifting();
-            drifting.retain(|member| *member != job.rater);
+            drifting
+                .retain(|member| *member != job.rater && (has_like_rows || is_rejected(member)));
+            // If more members drift than may lie, the most useful ones only answer a push.
             drifting
                 .sort_by(|a, b| self.usefulness.rating(a).total_cmp(&self.usefulness.rating(b)));
             drifting.truncate(faulty);
@@ -57,15 +67,27 @@ impl Rater {
 mod tests {
     use super::super::job::RatedRecord;
     use super::*;
-    use crate::base::id::{NodeId, Round, RunId};
+    use crate::base::id::{Round, RunId};
     use crate::base::sample::KeyedRng;
     use crate::model::direction::Page;
 
-    #[test]
-    fn a_push_against_an_honest_member_is_blamed_on_the_less_useful_side() {
-        let members = [0, 1, 2, 3, 4, 5, 6].map(|index| NodeId([index; 32]));
-        let record =
-            |member| RatedRecord { member, is_rejected: false, share: 1.0, step: Vec::new() };
+    const MEMBERS: [u8; 7] = [0, 1, 2, 3, 4, 5, 6];
+
+    /// The members to which the first one objects after ten heights. In each, the members' records
+    /// have `saved` this loss, and have these steady `pushes`.
+    fn objections(
+        rater: &mut Rater,
+        saved: [f64; 7],
+        pushes: [f32; 7],
+        rejected: &[u8],
+    ) -> Vec<u8> {
+        let members = MEMBERS.map(|index| NodeId([index; 32]));
+        let record = |member: NodeId| RatedRecord {
+            member,
+            is_rejected: rejected.contains(&member.0[0]),
+            share: 1.0,
+            step: Vec::new(),
+        };
         let job = RatingJob {
             rater: members[0],
             subjects: members[1..].to_vec(),
@@ -77,10 +99,7 @@ mod tests {
             sketch_signs: Page::new(&RunId([0; 32]), Round(0), 0),
             heights: Vec::new(),
         };
-        let saved = [1.0, 1.0, 1.0, 1.0, 1.0, 0.8, 0.8];
-        let pushes = [0.0, 1.0, 0.0, 0.0, 0.0, -0.5, -0.5];
         let mut rng = KeyedRng::from_seed("test", 1, 0);
-        let mut rater = Rater::default();
         let mut objections = Objections::new();
         for _ in 0..10 {
             let height = members.into_iter().zip(pushes).map(|(member, push)| Sketched {
@@ -90,9 +109,28 @@ mod tests {
             });
             objections = rater.judge(&job, &saved, &[height.collect()]);
         }
-        assert_eq!(
-            Vec::from_iter(objections.into_values()),
-            [false, false, false, false, true, true]
-        );
+        objections
+            .into_iter()
+            .filter(|(_, objects)| *objects)
+            .map(|(member, _)| member.0[0])
+            .collect()
+    }
+
+    #[test]
+    fn a_push_against_an_honest_member_is_blamed_on_the_less_useful_side() {
+        let saved = [1.0, 1.0, 1.0, 1.0, 1.0, 0.8, 0.8];
+        let pushes = [0.0, 1.0, 0.0, 0.0, 0.0, -0.5, -0.5];
+        assert_eq!(objections(&mut Rater::default(), saved, pushes, &[]), [5, 6]);
+    }
+
+    #[test]
+    fn drift_only_keeps_a_verdict_once_like_rows_look_unlike() {
+        let unlike = [9.0, 1.0, 1.0, 1.0, 1.0, 1.0, 1.0];
+        let pushes = [0.0, 0.0, 0.0, 0.0, 0.0, 0.5, 0.5];
+        for (at_first, expected) in [([1.0; 7], &[6][..]), (unlike, &[])] {
+            let mut rater = Rater::default();
+            objections(&mut rater, at_first, pushes, &[]);
+            assert_eq!(objections(&mut rater, unlike, pushes, &[6]), expected);
+        }
     }
 }

@@ -24,6 +24,7 @@ use rumormill::data::{Dataset, Features, Table};
 use rumormill::model::objective::ModelSpec;
 #[cfg(feature = "language")]
 use rumormill::model::objective::Objective;
+#[cfg(feature = "language")]
 use rumormill::model::objective::device::Device;
 use rumormill::model::objective::language::LanguageTask;
 

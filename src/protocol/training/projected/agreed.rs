@@ -235,10 +235,14 @@ pub(super) fn conclude(
         let left = black_box.heights_left(calls, made);
         heights_max = heights_max.min(left.saturating_add(settings.height + 1));
     }
+    let mut report = median_report(state, manifest, &reports);
+    if rating::follows_new_verdict(state, settings) {
+        report.loss = f32::NAN;
+    }
     let Watched { mut stopping, guard, rollback, learning_rate_max } = state.watch_loss(
         manifest,
         heights_max,
-        median_report(state, manifest, &reports),
+        report,
         (pace.usual, pace_next.usual),
         guard::least_step(state.learning_rate(manifest, 0), adjusts),
     );

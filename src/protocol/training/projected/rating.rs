@@ -24,6 +24,9 @@ use crate::spsa::update::PageChange;
 /// The place of a ballot in a report: after the learning rate and the size of rounds.
 pub(super) const BALLOT_START: usize = 1 + RoundSize::LEN;
 
+/// A verdict changes the model notably if it rejects one in this number of members.
+const NOTABLE_PART: usize = 8;
+
 /// What this node rates, and what it has found.
 pub(super) struct Rating {
     sampler: Sampler,
@@ -176,6 +179,19 @@ impl ProjectedTraining {
 pub(super) fn rejected_before(state: &RunState, height: u64, back: u64) -> &[Origin] {
     let outcome = height.checked_sub(back).and_then(|earlier| state.outcome(earlier));
     outcome.map_or(&[], |outcome| &outcome.subspace().rejected)
+}
+
+/// Whether the loss that is reported in a height may only show the effect of a new verdict.
+///
+/// A verdict takes the liars out of rounds in which the others have already pushed back. The models of
+/// the next two heights overshoot by that, until later records correct it. A rollback would only lose them.
+pub(super) fn follows_new_verdict(state: &RunState, settings: &HeightSettings) -> bool {
+    let rejected = |back| rejected_before(state, settings.height, back);
+    // A report has the loss of the model two heights back.
+    [2, 3].into_iter().any(|back| {
+        let new = rejected(back).iter().filter(|member| !rejected(back + 1).contains(member));
+        new.count() * NOTABLE_PART >= settings.active.len().max(1)
+    })
 }
 
 /// The members whose records of a height have no weight. Until the height is decided, a round gets
