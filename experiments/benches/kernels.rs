@@ -29,7 +29,8 @@ use rumormill::sparse;
 use rumormill::sparse::codec::Codec;
 use rumormill::sparse::update::{WHOLE_SHARE, Weight};
 use rumormill::spsa::lb8;
-use rumormill::spsa::probe::{Directions, EPSILON_LOG2};
+use rumormill::spsa::probe::Directions;
+use rumormill::spsa::width::Width;
 use rumormill::subspace::job::{Assignment, LocalPath};
 use rumormill::subspace::projected_gradient::Gradient;
 use rumormill::subspace::projection::projected_gradients;
@@ -176,7 +177,7 @@ fn parameters(dim: usize) {
     let [mut alone, mut together] = std::array::from_fn(|_| state.clone());
     let [mut x, mut view, mut plus] = std::array::from_fn(|_| base.clone());
     let direction = Direction::new(&run, Round(0), Slot(0));
-    let end = End { direction: &direction, epsilon_log2: EPSILON_LOG2, plus: true };
+    let end = End { direction: &direction, epsilon_log2: Width::USUAL.0.into(), plus: true };
     let update = [round(&run, 0, &mut rng)];
     let page = Page::new(&run, Round(0), 0);
     let per = dim as f64;

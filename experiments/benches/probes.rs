@@ -16,6 +16,7 @@ use rumormill::model::direction::Basis;
 use rumormill::model::objective::{BatchedProbes, Objective, Scratch, TableModel};
 use rumormill::model::params::State;
 use rumormill::spsa::probe::{self, Directions};
+use rumormill::spsa::width::Width;
 
 const MODELS: [&str; 8] =
     ["mlp:32", "mlp:33", "mlp:128", "mlp:128,64", "mlp:256,256", "softmax", "linear", "cnn"];
@@ -43,11 +44,21 @@ fn main() {
         let along = Directions { basis: &basis, round: Round(0), slots: &slots };
         let few = Directions { slots: &slots[..24], ..along };
         let scratch = &mut Scratch::default();
-        let plain =
-            per_second(|| black_box(probe::one_by_one(&model, &state, few, &rows, scratch)).len());
+        let plain = per_second(|| {
+            black_box(probe::one_by_one(&model, &state, few, Width::USUAL, &rows, scratch)).len()
+        });
         let [one, two] = [1, 2].map(|threads| {
             per_second(|| {
-                black_box(probe::measure(&model, &state, along, &rows, threads, scratch)).len()
+                black_box(probe::measure(
+                    &model,
+                    &state,
+                    along,
+                    Width::USUAL,
+                    &rows,
+                    threads,
+                    scratch,
+                ))
+                .len()
             })
         });
         let limit = peak / (model.operations() as f64 * f64::from(ROWS));

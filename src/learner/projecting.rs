@@ -6,6 +6,7 @@ use crate::model::objective::{Minibatch, Objective};
 use crate::model::params::{Mark, State};
 use crate::run::manifest::Manifest;
 use crate::spsa::probe::{self, Directions};
+use crate::spsa::width::Width;
 use crate::subspace::black_box::Domain;
 use crate::subspace::job::{Assignment, SimulatedMember, Trail};
 use crate::subspace::learning_rate::Distance;
@@ -24,6 +25,7 @@ pub(super) struct Projecting {
     pub(super) slots: usize,
     /// See [`Manifest::probe_factor`].
     probe_factor: usize,
+    width: Width,
     /// The parameters of a black box.
     domain: Option<Domain>,
     /// The base model, if the distance from it is needed.
@@ -45,6 +47,7 @@ impl Projecting {
         Projecting {
             slots: manifest.subspace.slots_per_round as usize,
             probe_factor: manifest.probe_factor(),
+            width: manifest.probe_width(),
             domain: manifest.black_box.as_ref().map(Domain::new),
             base: manifest.subspace.step_auto.then(|| base.clone()),
             trailing: None,
@@ -145,7 +148,16 @@ impl Learner {
             Some((on, rows))
                 if assignment.spsa_rows.is_some() && assignment.gradient == Gradient::Probe =>
             {
-                probe::measure(on, &self.state, along, &rows, self.threads, &mut self.scratch)
+                let width = self.projecting.width;
+                probe::measure(
+                    on,
+                    &self.state,
+                    along,
+                    width,
+                    &rows,
+                    self.threads,
+                    &mut self.scratch,
+                )
             }
             Some((on, rows)) => projected_gradients(
                 on,

@@ -381,7 +381,12 @@ fn with_spsa(mut manifest: Manifest, rng: &mut KeyedRng) -> Manifest {
     manifest.subspace.local_steps_max = 1;
     manifest.subspace.slots_per_round *= 1 + rng.index(4);
     let probes = 1 + rng.index(manifest.subspace.slots_per_round) as u16;
-    manifest.spsa = Some(Spsa { probes, rows: 1 + rng.index(32), fixed: rng.index(3) == 0 });
+    manifest.spsa = Some(Spsa {
+        probes,
+        rows: 1 + rng.index(32),
+        fixed: rng.index(3) == 0,
+        width: Default::default(),
+    });
     manifest
 }
 

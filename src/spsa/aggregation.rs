@@ -11,7 +11,6 @@ use std::sync::Arc;
 
 use super::deal::Deal;
 use super::lb8::{self, Histogram};
-use super::probe::EPSILON_LOG2;
 use super::update::{self, CLIP, RoundUpdate};
 use crate::aggregation::{BlockValues, Choice, Limits, Momenta, RoundRecords, Rule};
 use crate::base::float::pow2_f64;
@@ -113,7 +112,7 @@ impl Values {
     /// The coefficients of a step of descent along one member's record. For a usual record of `whole`
     /// values, the step is about as long as a probe.
     pub fn step_along(&self, manifest: &Manifest, origin: Origin, whole: usize) -> Vec<Arc<[i64]>> {
-        let length = pow2_f64(EPSILON_LOG2) / (whole as f64).sqrt();
+        let length = manifest.probe_width().epsilon() / (whole as f64).sqrt();
         let mut step = vec![0; self.deal.slots()];
         for (slot, value) in self.clipped(manifest, origin) {
             step[slot.0 as usize] = coefficient(-length * f64::from(value));

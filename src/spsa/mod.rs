@@ -21,4 +21,5 @@ pub mod probe;
 pub mod rating;
 pub mod size;
 pub mod update;
+pub mod width;
 pub mod worker;

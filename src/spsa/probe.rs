@@ -2,17 +2,14 @@
 //!
 //! ```text
 //! (L(θ + ε·d) − L(θ)) / ε             one forward pass per slot, and one for L(θ)
-//! (L(θ + ε·d) − L(θ − ε·d)) / 2ε      for one slot or two (Spall 1992)
+//! (L(θ + ε·d) − L(θ − ε·d)) / 2ε      for one slot or two (Spall 1992), and for wide plain probes
 //! ```
 
+use super::width::Width;
 use crate::base::id::{Round, Slot};
 use crate::model::direction::{Basis, Direction, PAGE_SLOTS};
 use crate::model::objective::{Objective, PageProbes, Scratch};
 use crate::model::params::{End, State};
-
-/// Binary logarithm of ε. With `2⁻¹¹`, the correlation of one-sided projected gradients with exact ones is at least 0.998. With
-/// `2⁻⁸`, it is 0.97 (measured on MNIST, `mlp:32`).
-pub const EPSILON_LOG2: i32 = -11;
 
 /// Maximum number of slots that are measured at both ends. With more, one loss at the state itself is cheaper.
 pub const TWO_SIDED_MAX: usize = 2;
@@ -28,6 +25,12 @@ pub struct Directions<'a> {
     pub slots: &'a [Slot],
 }
 
+impl Directions<'_> {
+    fn all(self) -> Vec<Direction> {
+        self.slots.iter().map(|slot| self.basis.direction(self.round, *slot)).collect()
+    }
+}
+
 /// The projected gradients of the mean loss over `rows`, in the order of the slots. A model with
 /// [batched probes](Objective::batched_probes) computes them in up to this number of `threads`.
 ///
@@ -36,12 +39,13 @@ pub fn measure(
     objective: &dyn Objective,
     state: &State,
     along: Directions<'_>,
+    width: Width,
     rows: &[u32],
     threads: usize,
     scratch: &mut Scratch,
 ) -> Vec<f64> {
     let Some(batched) = objective.batched_probes() else {
-        return one_by_one(objective, state, along, rows, scratch);
+        return one_by_one(objective, state, along, width, rows, scratch);
     };
     let slot_at = |position: &usize| along.slots[*position].0 as usize;
     let page_at = |position: &usize| slot_at(position) / PAGE_SLOTS;
@@ -53,12 +57,12 @@ pub fn measure(
             page: along.basis.page(along.round, page_at(&positions[0]) as u32),
             slots: &Vec::from_iter(positions.iter().map(|at| slot_at(at) % PAGE_SLOTS)),
             batch: rows,
-            epsilon_log2: EPSILON_LOG2,
+            epsilon_log2: width.0.into(),
         };
         for (&position, change) in
             positions.iter().zip(batched.loss_changes(state, probes, threads))
         {
-            grads[position] = change * 2f64.powi(-EPSILON_LOG2);
+            grads[position] = change / width.epsilon();
         }
     }
     grads
@@ -68,25 +72,43 @@ pub fn measure(
 pub fn one_by_one(
     objective: &dyn Objective,
     state: &State,
-    Directions { basis, round, slots }: Directions<'_>,
+    along: Directions<'_>,
+    width: Width,
     rows: &[u32],
     scratch: &mut Scratch,
 ) -> Vec<f64> {
-    let directions: Vec<Direction> =
-        slots.iter().map(|slot| basis.direction(round, *slot)).collect();
-    let end = |direction, plus| Some(End { direction, epsilon_log2: EPSILON_LOG2, plus });
-    let inverse = 2f64.powi(-EPSILON_LOG2);
-    if slots.len() <= TWO_SIDED_MAX {
-        let ends: Vec<_> = directions
-            .iter()
-            .flat_map(|direction| [end(direction, true), end(direction, false)])
-            .collect();
-        let losses = objective.losses(state, &ends, rows, scratch);
-        return losses.chunks(2).map(|pair| (pair[0] - pair[1]) * inverse / 2.0).collect();
+    // On one side alone, the loss's curvature would outweigh the slope of a wide probe.
+    if along.slots.len() <= TWO_SIDED_MAX || width > Width::USUAL {
+        return two_sided(objective, state, along, width, rows, scratch);
     }
-    let ends: Vec<_> = std::iter::once(None)
-        .chain(directions.iter().map(|direction| end(direction, true)))
-        .collect();
+    let directions = along.all();
+    let plus = |direction| Some(End { direction, epsilon_log2: width.0.into(), plus: true });
+    let ends = Vec::from_iter(std::iter::once(None).chain(directions.iter().map(plus)));
     let losses = objective.losses(state, &ends, rows, scratch);
-    losses[1..].iter().map(|loss| (loss - losses[0]) * inverse).collect()
+    // Random directions lead up as often as down, so their mean loss can stand in for the state's.
+    let finite = || losses.iter().filter(|loss| loss.is_finite());
+    let at_state = if losses[0].is_finite() {
+        losses[0]
+    } else {
+        finite().sum::<f64>() / finite().count() as f64
+    };
+    losses[1..].iter().map(|loss| (loss - at_state) / width.epsilon()).collect()
+}
+
+/// The projected gradients of the mean loss over `rows`, from two forward passes per probe.
+pub(super) fn two_sided(
+    objective: &dyn Objective,
+    state: &State,
+    along: Directions<'_>,
+    width: Width,
+    rows: &[u32],
+    scratch: &mut Scratch,
+) -> Vec<f64> {
+    let directions = along.all();
+    let both = |direction| {
+        [true, false].map(|plus| Some(End { direction, epsilon_log2: width.0.into(), plus }))
+    };
+    let losses =
+        objective.losses(state, &Vec::from_iter(directions.iter().flat_map(both)), rows, scratch);
+    losses.chunks(2).map(|pair| (pair[0] - pair[1]) / (2.0 * width.epsilon())).collect()
 }

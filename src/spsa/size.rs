@@ -54,6 +54,7 @@ pub fn settings(manifest: &Manifest, row_s: Option<f64>, fixed: Option<u16>) -> 
         probes: fixed.unwrap_or(probes as u16),
         rows: quarter.div_ceil(parts as u32),
         fixed: fixed.is_some(),
+        width: manifest.probe_width(),
     }
 }
 
@@ -138,7 +139,7 @@ impl RoundPlan {
         members: usize,
         agreed: Option<RoundSize>,
     ) -> Option<RoundPlan> {
-        let Spsa { probes, rows, fixed } = manifest.spsa?;
+        let Spsa { probes, rows, fixed, .. } = manifest.spsa?;
         if fixed {
             let probes = usize::from(probes);
             let room = JOINED_HEIGHT_BYTES / manifest.rounds_per_height as usize;

@@ -13,6 +13,7 @@ use crate::spsa::lb8;
 use crate::spsa::probe::{self, Directions};
 use crate::spsa::size::RoundPlan;
 use crate::spsa::update::damping;
+use crate::spsa::width::Width;
 use crate::subspace::projected_gradient::Gradient;
 use crate::subspace::projection::{by_gradient, projected_gradients};
 use crate::subspace::round::{MemberUpdates, OuterStep, SlotOrder, mean_update};
@@ -135,7 +136,8 @@ pub struct RangeTest<'a> {
     /// Number of minibatches on which a trial's loss is measured.
     evaluation_batches: usize,
     has_local_steps: bool,
-    is_spsa: bool,
+    /// The width of probes, with SPSA.
+    spsa_width: Option<Width>,
     /// The factor by which the learning rate is lowered for the noise of few probes.
     damping: f64,
     /// The second moment of the gradients, with RMSProp.
@@ -182,7 +184,7 @@ impl<'a> RangeTest<'a> {
                 _ => 1,
             },
             has_local_steps: manifest.has_local_steps(),
-            is_spsa: manifest.spsa.is_some(),
+            spsa_width: manifest.spsa.map(|spsa| spsa.width),
             damping: plan.map_or(1.0, |plan| damping(plan.table.directions())),
             sizes: has_sizes.then(SecondMoment::default),
             scratch: Scratch::default(),
@@ -237,12 +239,12 @@ impl<'a> RangeTest<'a> {
         round: Round,
         rows: &[u32],
     ) -> Vec<f64> {
-        let RangeTest { basis, assignment, gradient, sizes, scratch, is_spsa, .. } = self;
+        let RangeTest { basis, assignment, gradient, sizes, scratch, spsa_width, .. } = self;
         let along = Directions { basis: &*basis, round, slots: &assignment[..] };
-        match sizes {
-            Some(sizes) => by_gradient(objective, state, along, rows, Some(sizes), scratch),
-            None if *is_spsa => probe::measure(objective, state, along, rows, 1, scratch),
-            None => projected_gradients(objective, state, along, *gradient, rows, scratch),
+        match (sizes, *spsa_width) {
+            (Some(sizes), _) => by_gradient(objective, state, along, rows, Some(sizes), scratch),
+            (None, Some(width)) => probe::measure(objective, state, along, width, rows, 1, scratch),
+            (None, None) => projected_gradients(objective, state, along, *gradient, rows, scratch),
         }
     }
 

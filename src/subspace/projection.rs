@@ -5,6 +5,7 @@ use crate::model::direction::PAGE_SLOTS;
 use crate::model::objective::{Objective, Scratch};
 use crate::model::params::State;
 use crate::spsa::probe::{self, Directions};
+use crate::spsa::width::Width;
 use crate::subspace::projected_gradient::Gradient;
 use crate::subspace::second_moment::SecondMoment;
 
@@ -25,7 +26,7 @@ pub fn projected_gradients(
     if gradient == Gradient::Backprop {
         return by_gradient(objective, state, along, rows, None, scratch);
     }
-    probe::one_by_one(objective, state, along, rows, scratch)
+    probe::one_by_one(objective, state, along, Width::USUAL, rows, scratch)
 }
 
 /// Projected gradients of a backward pass. The gradient is divided by the root of `second_moment`, if there is one.

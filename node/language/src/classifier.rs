@@ -5,10 +5,9 @@ use serde::{Deserialize, Serialize};
 use super::folder::Folder;
 use super::load::LanguageError;
 use super::objective::LanguageModel;
-use crate::spec::{Head, LanguageSpec, LanguageTask};
+use crate::spec::LanguageSpec;
 use rumormill_data::{Dataset, Features, Table, TableHead};
-use rumormill_model::objective::Objective;
-use rumormill_model::params::State;
+use rumormill_model::objective::device::Device;
 
 /// How the classifier of an exported folder was trained. It is the content of [`Trained::FILE`].
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
@@ -36,24 +35,13 @@ impl Trained {
         let spec = spec.map_err(|problem| {
             LanguageError::Task(format!("{} has unknown settings: {problem}", Trained::FILE))
         })?;
-        let is_decoder = folder.config.is_decoder();
-        if !is_decoder && folder.labels.as_ref() != Some(&self.labels) {
+        if !folder.config.is_decoder() && folder.labels.as_ref() != Some(&self.labels) {
             return Err(LanguageError::Task(format!(
                 "{} has no classifier for the labels {}",
                 folder.path.display(),
                 self.labels.join(", ")
             )));
         }
-        // Nothing is trained, but a model needs some trained tensors. These are small.
-        let train = if is_decoder { ".*norm.*" } else { "classifier.*" };
-        let spec = LanguageSpec {
-            task: LanguageTask::Classify,
-            head: Head::Linear,
-            train: Some(train.into()),
-            lora: 0,
-            budget: 0,
-            ..spec
-        };
         let table = |texts: Vec<String>| Table {
             labels: vec![0; texts.len()],
             features: Features::Text(texts),
@@ -72,9 +60,7 @@ impl Trained {
             train: table(texts.iter().take(1).cloned().collect()),
             test: table(texts),
         };
-        let model = LanguageModel::new(folder, &spec, &dataset)?;
-        let state = State::from_base(model.tensors(), model.base(0));
-        let state = state.map_err(|error| LanguageError::Task(error.to_string()))?;
+        let (model, state) = LanguageModel::frozen(Device::Cpu, folder, &spec, &dataset)?;
         Ok(model.probabilities(&state))
     }
 }

@@ -126,6 +126,11 @@ impl Texts {
         if split == Split::Train { &self.train } else { &self.test }
     }
 
+    /// The place of a row in the cache.
+    pub(super) fn entry(&self, split: Split, row: u32) -> usize {
+        row as usize + if split == Split::Train { 0 } else { self.train.sequences.len() }
+    }
+
     pub(super) fn new(
         dataset: &Dataset,
         tokenizer: &Tokenizer,

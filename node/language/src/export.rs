@@ -6,10 +6,11 @@ use std::io::{self, Write};
 use serde_json::{Value, json};
 use thiserror::Error;
 
-use super::config::Kind;
+use super::config::{Config, Kind};
 use super::folder::{Folder, FolderError, LABELS};
 use super::load::{exported_name, is_classifier};
 use super::model::ADAPTER_SCALE;
+use super::recipe::Recipe;
 use super::tokenizer::Tokenizer;
 use super::weights::values_of;
 use rumormill_model::params::{State, Tensor};
@@ -26,8 +27,9 @@ pub enum ExportError {
     Write(#[from] io::Error),
 }
 
-/// An encoder's head as one linear layer on the sentence vector. The cosines to the labels' words are part of the
-/// weights.
+/// A head as one linear layer on an encoder's sentence vector, or on a decoder's last hidden state. The cosines to the
+/// labels' words are part of the weights.
+#[derive(Clone)]
 pub struct Classifier {
     /// The weight matrix: one row per class.
     pub weight: Vec<f32>,
@@ -35,16 +37,22 @@ pub struct Classifier {
     pub bias: Vec<f32>,
     /// The name of each class.
     pub labels: Vec<String>,
+    /// The token with which a decoder answers for each class. Its biases are zero. An encoder has no answers.
+    pub answers: Vec<u32>,
 }
 
 impl Classifier {
     /// The files with which transformers computes the same classes, with their names: `config.json`, made from that of
-    /// the model's folder, and a Python module.
+    /// the model's folder, and an encoder's Python module.
     ///
     /// # Errors
     /// If `config` is no JSON object.
-    pub fn files(&self, folder: &Folder, config: &[u8]) -> io::Result<[(&'static str, String); 2]> {
+    pub fn files(&self, folder: &Folder, config: &[u8]) -> io::Result<Vec<(&'static str, String)>> {
         let mut config: serde_json::Map<String, Value> = serde_json::from_slice(config)?;
+        if folder.config.is_decoder() {
+            config.insert("tie_word_embeddings".into(), json!(false));
+            return Ok(vec![("config.json", format!("{:#}\n", Value::Object(config)))]);
+        }
         let numbered = || self.labels.iter().enumerate();
         let names = numbered().map(|(class, label)| (class.to_string(), json!(label))).collect();
         let numbers = numbered().map(|(class, label)| (label.clone(), json!(class))).collect();
@@ -66,10 +74,28 @@ impl Classifier {
         };
         let python = include_str!("mean_classifier.py").replace("Bert", family);
         let python = python.replace(".bert", &format!(".{attribute}"));
-        Ok([
+        Ok(vec![
             ("config.json", format!("{:#}\n", Value::Object(config))),
             ("mean_classifier.py", python),
         ])
+    }
+
+    /// A decoder's output matrix, in which the labels' words have this head. Their mean row is added,
+    /// so that they stay about as likely among all words.
+    fn output_matrix(&self, folder: &Folder) -> Result<Tuned, FolderError> {
+        let Config { vocabulary, hidden, .. } = folder.config;
+        let name = format!("{}.weight", Recipe::new(&folder.config).output.unwrap_or_default());
+        let shape = vec![vocabulary, hidden];
+        let mut matrix = Vec::new();
+        folder.values(&folder.stored_name(&name).unwrap_or(name), &shape, &mut matrix)?;
+        for feature in 0..hidden {
+            let places = self.answers.iter().map(|answer| *answer as usize * hidden + feature);
+            let mean = places.clone().map(|at| matrix[at]).sum::<f32>() / self.answers.len() as f32;
+            for (at, weight) in places.zip(self.weight[feature..].iter().step_by(hidden)) {
+                matrix[at] = mean + weight;
+            }
+        }
+        Ok(Tuned { dtype: Dtype::F32, shape, values: TensorValues::Computed(matrix) })
     }
 }
 
@@ -91,7 +117,7 @@ enum TensorValues {
 }
 
 /// Writes the whole model as one safetensors file. The folder's tensors keep their names, and the state's tensors
-/// replace the old ones. Adapters are merged into their matrices. An encoder's classifier replaces that of the folder.
+/// replace the old ones. Adapters are merged into their matrices. A classifier replaces that of the folder.
 /// Tensors of the folder and of the state are copied piece by piece, so they are never whole in memory.
 ///
 /// # Errors
@@ -119,14 +145,18 @@ pub fn export(
     }
     // Python's libraries require the file's format.
     let mut about = BTreeMap::from([("format".to_owned(), "pt".to_owned())]);
-    if let Some(Classifier { weight, bias, labels }) = classifier {
+    if let Some(classifier @ Classifier { weight, bias, labels, .. }) = classifier {
         all.retain(|name, _| !is_classifier(name));
-        let width = folder.config.hidden;
-        for (part, shape, values) in
-            [("weight", vec![bias.len(), width], weight), ("bias", vec![bias.len()], bias)]
-        {
-            let values = TensorValues::Computed(values.clone());
-            all.insert(exported_name(folder, part), Tuned { dtype: Dtype::F32, shape, values });
+        if folder.config.is_decoder() {
+            all.insert("lm_head.weight".into(), classifier.output_matrix(folder)?);
+        } else {
+            let width = folder.config.hidden;
+            for (part, shape, values) in
+                [("weight", vec![bias.len(), width], weight), ("bias", vec![bias.len()], bias)]
+            {
+                let values = TensorValues::Computed(values.clone());
+                all.insert(exported_name(folder, part), Tuned { dtype: Dtype::F32, shape, values });
+            }
         }
         about.insert(LABELS.into(), json!(labels).to_string());
     }

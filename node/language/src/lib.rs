@@ -31,6 +31,8 @@
 //! **Frozen layers are computed once.** If the lowest layers are not trained, their output for a row is the same in
 //! every probe, so it is kept.
 //!
+//! **Linear probing.** A [`LinearProbe`] trains only a head on the last hidden states, with batched probes.
+//!
 //! **Generation.** A [`Generator`] continues texts. It holds all weights of a state and keeps the keys and values of
 //! earlier tokens. A [`ChatTemplate`] turns a conversation into a text.
 //!
@@ -60,6 +62,7 @@ mod generate;
 mod gguf;
 mod gradient;
 mod kernel;
+mod linear_probe;
 mod load;
 mod model;
 mod norm;
@@ -87,6 +90,7 @@ pub use self::{
     export::{Classifier, ExportError, export, export_files},
     folder::{Folder, FolderError},
     generate::{Completion, Ending, Generator, Piece, Sampling},
+    linear_probe::{LinearProbe, StandardizedHead},
     load::LanguageError,
     objective::LanguageModel,
     reward::{Answer, RewardedModel, Scorer, scorer},

@@ -465,3 +465,13 @@ fn labels(folder: &Folder, tokens: usize, words: &[String]) -> Result<Labels, La
     }
     Ok((Vec::new(), answers))
 }
+
+/// The token with which a decoder answers for each class.
+pub(super) fn answers(
+    folder: &Folder,
+    spec: &LanguageSpec,
+    dataset: &Dataset,
+) -> Result<Vec<u32>, LanguageError> {
+    let words = words(spec, dataset, &folder.config)?;
+    Ok(labels(folder, tokens(&folder.config, spec)?, &words)?.1)
+}

@@ -22,6 +22,7 @@ use super::view::{self, Source, WeightView};
 use crate::spec::{LanguageSpec, LanguageTask};
 
 pub(super) mod backward;
+mod frozen;
 mod heads;
 #[cfg(test)]
 pub(super) mod inspect;
@@ -202,7 +203,7 @@ impl LanguageModel {
     }
 
     /// The rows of a split, in pieces for one pass.
-    fn pieces(&self, split: Split) -> Vec<Vec<u32>> {
+    pub(super) fn pieces(&self, split: Split) -> Vec<Vec<u32>> {
         let most = if view::by_half(&self.core.device) {
             CPU_EVALUATION_TOKENS
         } else {
@@ -222,6 +223,32 @@ impl LanguageModel {
             }
         }
         pieces
+    }
+
+    /// What the user should know about the folder's classifier and about the texts.
+    pub(super) fn notes_on_data(&self) -> Vec<String> {
+        let mut notes = Vec::from_iter(self.core.note.clone());
+        let (train, test) = (&self.texts.train, &self.texts.test);
+        if self.texts.has_own_rows {
+            notes.push(format!(
+                "the text has {} blocks of {} tokens to train on, and {} held-out ones",
+                train.sequences.len(),
+                self.core.tokens,
+                test.sequences.len()
+            ));
+        }
+        if train.cut + test.cut > 0 {
+            notes.push(format!(
+                "{} of {} training texts and {} of {} held-out ones are longer than {} tokens and were cut \
+                 (--tokens)",
+                train.cut,
+                train.sequences.len(),
+                test.cut,
+                test.sequences.len(),
+                self.core.tokens
+            ));
+        }
+        notes
     }
 
     /// The quality of a source with one end.
@@ -363,28 +390,6 @@ impl Objective for LanguageModel {
 
     fn notes(&self) -> Vec<String> {
         let (trained, all) = self.parameters();
-        let mut notes = vec![format!("{trained} of {all} parameters are trained")];
-        notes.extend(self.core.note.clone());
-        let (train, test) = (&self.texts.train, &self.texts.test);
-        if self.texts.has_own_rows {
-            notes.push(format!(
-                "the text has {} blocks of {} tokens to train on, and {} held-out ones",
-                train.sequences.len(),
-                self.core.tokens,
-                test.sequences.len()
-            ));
-        }
-        if train.cut + test.cut > 0 {
-            notes.push(format!(
-                "{} of {} training texts and {} of {} held-out ones are longer than {} tokens and were cut \
-                 (--tokens)",
-                train.cut,
-                train.sequences.len(),
-                test.cut,
-                test.sequences.len(),
-                self.core.tokens
-            ));
-        }
-        notes
+        [vec![format!("{trained} of {all} parameters are trained")], self.notes_on_data()].concat()
     }
 }

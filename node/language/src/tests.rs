@@ -32,6 +32,7 @@ mod device;
 mod folder;
 mod generate;
 mod gguf;
+mod linear_probe;
 mod losses;
 mod published;
 mod reward;
@@ -231,9 +232,12 @@ fn close(ours: &[f32], theirs: &[f32], what: &str) {
 
 /// A folder as it is after an export.
 fn exported(files: &Files, model: &LanguageModel, state: &State) -> Files {
+    exported_with(files, model.classifier_at(state), state)
+}
+
+fn exported_with(files: &Files, classifier: Option<Classifier>, state: &State) -> Files {
     let folder = read(files, "m").unwrap();
     let mut exported = files.clone();
-    let classifier = model.classifier_at(state);
     let mut weights = Vec::new();
     export(&folder, classifier.as_ref(), state, &mut weights).unwrap();
     exported.insert("m/model.safetensors".into(), weights);

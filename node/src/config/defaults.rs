@@ -9,8 +9,8 @@ use rumormill::data::source::DIGITS;
 use rumormill::data::{Dataset, Features};
 use rumormill::model::cross_validation::{Clipping, SMALL_TABLE, choose, choose_for};
 use rumormill::model::direction::{PAGE_SLOTS, different_slots};
-use rumormill::model::objective::ModelSpec;
 use rumormill::model::objective::language::{Head, LanguageTask};
+use rumormill::model::objective::{ModelSpec, Standardization};
 use rumormill::run::manifest::MethodKind;
 use rumormill::subspace::learning_rate::StepChoice;
 
@@ -39,7 +39,11 @@ pub(super) fn model(
             let is_open = args.language.lora.is_none()
                 && spec.train.is_none()
                 && args.step == StepChoice::Auto;
-            if is_open && folder_bytes(&args.inputs).is_some_and(|bytes| bytes > ADAPTED_BYTES) {
+            if is_open && args.is_spsa() && spec.is_open_classifier() {
+                spec.linear_probe = Some(Standardization::default());
+            } else if is_open
+                && folder_bytes(&args.inputs).is_some_and(|bytes| bytes > ADAPTED_BYTES)
+            {
                 spec.lora = ADAPTER_RANK;
             }
             let lacks_words = spec.labels.is_empty()
@@ -171,6 +175,8 @@ impl Length {
     ) -> Length {
         let has_reward = args.inputs.reward.is_some();
         let batch = args.batch.unwrap_or(match spec {
+            // A probe has a quarter of these rows. Forward passes of fewer are inefficient.
+            _ if spec.is_linear_probe() => 64,
             // Within minutes, many small steps teach more than few large ones.
             ModelSpec::Language(_) if args.rounds.is_none() && !has_reward => 16,
             ModelSpec::Language(_) => 64,
@@ -185,6 +191,8 @@ impl Length {
         let is_small = rows < SMALL_TABLE;
         let validation_rows = match spec {
             ModelSpec::Language(_) if has_reward => 0,
+            // Their hidden states are computed once.
+            _ if spec.is_linear_probe() => (rows / 10).min(256),
             // They cost a forward pass per height.
             ModelSpec::Language(_) | ModelSpec::Program { .. } => {
                 (rows / 5).min(8 * batch as usize)

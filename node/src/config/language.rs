@@ -19,6 +19,8 @@ use rumormill::run::manifest::Manifest;
 #[cfg(feature = "language")]
 use rumormill::data::{Features, conversation::Example};
 #[cfg(feature = "language")]
+use rumormill_language::LinearProbe;
+#[cfg(feature = "language")]
 use std::sync::Arc;
 
 use crate::config::inputs::Inputs;
@@ -54,7 +56,8 @@ pub struct LanguageArgs {
     #[arg(long, value_name = "REGEX")]
     pub train: Option<String>,
     /// Rank of the low-rank adapters on the attention's queries and values (0: no adapters) [default: 2 for a folder with more
-    /// than 16 MB of weights, unless --train or --step is given; otherwise 0]
+    /// than 16 MB of weights, unless --train or --step is given; otherwise 0]. Without these three flags, a classifier of
+    /// --method spsa trains only a linear head
     #[arg(long, value_name = "RANK")]
     pub lora: Option<u16>,
     /// How an encoder's vector becomes a class: linear, prototype (cosines to the labels' words), both. Labels that are
@@ -151,6 +154,9 @@ pub fn objective(
     rumormill_language::memory::huge_pages(true);
     let folder =
         rumormill_language::Folder::read(&crate::config::hub::located(Path::new(path))?, &look)?;
+    if spec.linear_probe.is_some() {
+        return Ok(Arc::new(LinearProbe::new(device, &folder, spec, dataset)?));
+    }
     let Some(reward) = &spec.reward else {
         return Ok(Arc::new(rumormill_language::LanguageModel::on(
             device, &folder, spec, dataset,
@@ -174,6 +180,20 @@ pub fn objective(
     Ok(Arc::new(rumormill_language::RewardedModel::new(device, &folder, spec, dataset, scorer)?))
 }
 
+/// Adds to a new run's model what its `objective` has measured for all members.
+#[cfg(feature = "language")]
+pub(super) fn complete(spec: &mut ModelSpec, objective: &dyn Objective) {
+    if let ModelSpec::Language(spec) = spec
+        && let Some(probe) = (objective as &dyn std::any::Any).downcast_ref::<LinearProbe>()
+    {
+        spec.linear_probe = Some(probe.head().standardization().clone());
+    }
+}
+
+/// This build has no language models.
+#[cfg(not(feature = "language"))]
+pub(super) fn complete(_: &mut ModelSpec, _: &dyn Objective) {}
+
 /// Writes the tuned weights of a language model into a new folder.
 ///
 /// The folder also gets the configuration and the tokenizer files of the original folder. For a single file it gets new
@@ -193,7 +213,9 @@ pub fn export(
     out: &Path,
 ) -> Result<()> {
     use anyhow::Context;
-    use rumormill_language::{Folder, Trained, adapter_files, export, export_files};
+    use rumormill_language::{
+        Folder, StandardizedHead, Trained, adapter_files, export, export_files,
+    };
 
     use crate::storage::file::{write_atomically, write_atomically_with};
 
@@ -207,17 +229,18 @@ pub fn export(
     let path = &crate::config::hub::located(path)?;
     let folder = Folder::read(path, &look)?;
     let adapter = adapter_files(&folder, state, &base)?;
+    let foreign = || format!("the trained model does not belong to {}", path.display());
     // The classifier follows from the labels and their words, not from the rows.
-    let classifier = match spec.task {
-        LanguageTask::Causal | LanguageTask::Chat => None,
-        LanguageTask::Classify => {
+    let classifier = match (spec.task, spec.linear_probe.clone()) {
+        (LanguageTask::Causal | LanguageTask::Chat, _) => None,
+        (LanguageTask::Classify, Some(standardization)) => {
+            let head = StandardizedHead::new(&folder, spec, dataset, standardization)?;
+            Some(head.classifier_at(state).with_context(foreign)?)
+        }
+        (LanguageTask::Classify, None) => {
             let model =
                 rumormill_language::LanguageModel::new(&folder, spec, &dataset.first_rows())?;
-            anyhow::ensure!(
-                model.has(state),
-                "the trained model does not belong to {}",
-                path.display()
-            );
+            anyhow::ensure!(model.has(state), foreign());
             model.classifier_at(state)
         }
     };
@@ -260,11 +283,12 @@ pub fn export(
         write("chat_template.jinja", template.as_bytes())?;
     }
     if spec.task == LanguageTask::Classify {
-        let trained = Trained { model: spec.to_string(), labels: dataset.class_names.clone() };
+        let model = LanguageSpec { linear_probe: None, ..spec.clone() }.to_string();
+        let trained = Trained { model, labels: dataset.class_names.clone() };
         write(Trained::FILE, serde_json::to_string_pretty(&trained)?.as_bytes())?;
     }
     if let Some(classifier) = classifier {
-        for (name, text) in classifier.files(&folder, &std::fs::read(path.join("config.json"))?)? {
+        for (name, text) in classifier.files(&folder, &std::fs::read(out.join("config.json"))?)? {
             write(name, text.as_bytes())?;
         }
     }

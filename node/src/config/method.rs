@@ -66,8 +66,14 @@ impl RunArgs {
     /// # Errors
     /// They belong to different methods.
     pub(super) fn named_method(&self, choice: GradientChoice) -> Result<Option<MethodKind>> {
-        if self.probes.is_some() && !self.is_spsa() {
-            return Err(usage("--probes is for SPSA; add --method spsa, or leave it out"));
+        for (flag, is_given) in
+            [("--probes", self.probes.is_some()), ("--probe-width", self.probe_width.is_some())]
+        {
+            if is_given && !self.is_spsa() {
+                return Err(usage(format!(
+                    "{flag} is for SPSA; add --method spsa, or leave it out"
+                )));
+            }
         }
         // These flags are older than the sparse method, and mean something else there.
         let is_older = self.step != StepChoice::Auto

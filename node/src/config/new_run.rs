@@ -30,7 +30,7 @@ use crate::config::language::look;
 use crate::config::prepared::{EVALUATION_SHARE, Loaded, Prepared, cores, model, round_s};
 use crate::config::run_args::RunArgs;
 use crate::config::task::TrainingTask;
-use crate::config::{method, program};
+use crate::config::{language, method, program};
 use crate::storage::exported::Exported;
 use crate::storage::warm;
 
@@ -42,6 +42,10 @@ const START_AND_END_S: f64 = 0.3;
 
 /// The work that is under way when the time is up takes as long as this number of gradients. Measured with `cnn` and MiniLM.
 const LAST_GRADIENTS: f64 = 4.0;
+
+/// The first learning rate of a linear probe. Its features are standardized, so it needs no trials, each of which would cost
+/// forward passes. On SST-2 and TREC, rates from 0.1 to 0.4 end alike.
+const LINEAR_PROBE_STEP: f64 = 0.15;
 
 /// A single timing that is shorter than this, in seconds, is too noisy for an announcement.
 const RETIMED_S: f64 = 0.1;
@@ -82,7 +86,7 @@ impl RunArgs {
             schema.smoothing = schema.smoothing.max(method::SITES_SMOOTHING);
         }
         let (mut loaded, trial_score) = match program::session(&self.inputs)? {
-            Some(session) => (program::load_new(self, &session)?, None),
+            Some(session) => (program::load_new(self, &session, choice)?, None),
             None => self.load_files(schema.as_ref(), choice)?,
         };
         let loading_s = began.elapsed().as_secs_f64();
@@ -165,6 +169,7 @@ impl RunArgs {
             take_local_steps(run, &paced, fitting)?;
         }
         let search_s = limit_s.map_or(f64::INFINITY, |limit_s| SEARCH_SHARE * limit_s);
+        let is_linear_probe = run.spec.is_linear_probe();
         let mut range_test = range_test(run, gradient)?;
         // A trial has a forward pass more than a step.
         let trial_s = 1.4 * round_s(&run.spec, run.measuring_s, 1)
@@ -182,6 +187,7 @@ impl RunArgs {
             let step = match self.step {
                 StepChoice::Size(size) if size < 256.0 => size,
                 StepChoice::Size(size) => bail!("--step is {size}, must be below 256"),
+                StepChoice::Auto if is_linear_probe => LINEAR_PROBE_STEP,
                 StepChoice::Auto if searches || self.inputs.reward.is_some() => range_test
                     .step_with(|trial| {
                         progress::report("the trials", trial as usize - 1, TRIALS as usize);
@@ -238,11 +244,12 @@ impl RunArgs {
             // The size of the weights decides on adapters. A failed download must not count as small weights.
             crate::config::hub::located(weights.as_ref())?;
         }
-        let (spec, trial_score) =
+        let (mut spec, trial_score) =
             busy("choosing a model", || defaults::model(self, named, &dataset, schema, choice));
         let (objective, mut base) = busy("preparing model and data", || {
             model(&spec, &dataset, self.seed(), Math::Portable, &self.inputs)
         })?;
+        language::complete(&mut spec, &*objective);
         if let Some(earlier) = &earlier {
             let parameters =
                 warm::parameters(earlier, &dataset, base.layout()).context("--from")?;

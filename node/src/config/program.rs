@@ -10,9 +10,10 @@ use rumormill::data::shard::Shards;
 use rumormill::data::{Dataset, Features, Table};
 use rumormill::model::objective::{ModelSpec, Objective};
 use rumormill::model::params::{Layout, State, TensorSpec};
-use rumormill::run::manifest::Manifest;
+use rumormill::run::manifest::{Manifest, MethodKind};
 
 use crate::config::busy::busy;
+use crate::config::gradient::GradientChoice;
 use crate::config::inputs::Inputs;
 use crate::config::prepared::Loaded;
 use crate::config::run_args::RunArgs;
@@ -44,7 +45,11 @@ pub(super) fn session(inputs: &Inputs) -> Result<Option<Arc<Session>>> {
 }
 
 /// The model and the data of a new run.
-pub(super) fn load_new(args: &RunArgs, session: &Arc<Session>) -> Result<Loaded> {
+pub(super) fn load_new(
+    args: &RunArgs,
+    session: &Arc<Session>,
+    choice: GradientChoice,
+) -> Result<Loaded> {
     let (description, batch) = (&session.description, args.batch.unwrap_or(BATCH));
     let objective = ProgramObjective::new(
         description.tensors(),
@@ -74,7 +79,9 @@ pub(super) fn load_new(args: &RunArgs, session: &Arc<Session>) -> Result<Loaded>
             description.rows
         );
     }
-    let (fingerprint, has_score) = try_out(description, &objective, &base, batch, args.shards)?;
+    let only_probes = choice == GradientChoice::Probe;
+    let (fingerprint, has_score) =
+        try_out(description, &objective, &base, batch, args.shards, only_probes)?;
     let dataset = Arc::new(described(Some(description)));
     let task = TrainingTask::new(Arc::new(objective), &dataset, base);
     Ok(Loaded {
@@ -97,7 +104,8 @@ pub(super) fn load(file: &RunFile, shards: Shards) -> Result<Loaded> {
     let objective = ProgramObjective::new(tensors.clone(), session.clone(), run);
     if let Some(description) = description {
         check_tensors(&description.tensors(), &tensors, "program")?;
-        let (own, _) = try_out(description, &objective, &base, run.batch, shards)?;
+        let only_probes = run.method == MethodKind::Spsa;
+        let (own, _) = try_out(description, &objective, &base, run.batch, shards, only_probes)?;
         own.check(&serde_json::from_str(&run.data_hash).context("run.data_hash")?)?;
     }
     let dataset = Arc::new(described(description));
@@ -132,6 +140,7 @@ fn try_out(
     base: &State,
     batch: u32,
     shards: Shards,
+    only_probes: bool,
 ) -> Result<(Fingerprint, bool)> {
     let lacks_labels = matches!(shards, Shards::Dirichlet(_)) && description.labels.is_empty();
     ensure!(
@@ -143,7 +152,7 @@ fn try_out(
         let fingerprint = Fingerprint::take(description, objective, base)?;
         Ok((
             if shards == Shards::Own { fingerprint.without_rows() } else { fingerprint },
-            check_answers(objective, base, &rows)?,
+            check_answers(objective, base, &rows, only_probes)?,
         ))
     })
 }

@@ -8,6 +8,7 @@ use rumormill::data::Dataset;
 use rumormill::data::shard::Shards;
 use rumormill::model::objective::{ModelSpec, language};
 use rumormill::run::manifest::MethodKind;
+use rumormill::spsa::width::Width;
 use rumormill::subspace::learning_rate::{LocalStepsChoice, StepChoice};
 
 use crate::config::given::Given;
@@ -96,6 +97,10 @@ pub struct RunArgs {
     /// that share a slot [default: follows the members' speed and links]
     #[arg(long, value_name = "N", conflicts_with_all = ["minimize", "script"], value_parser = clap::value_parser!(u16).range(1..))]
     pub probes: Option<u16>,
+    /// With --method spsa: how far a probe moves each parameter, rounded to a power of two [default: 0.0005; for a program, as
+    /// much more as its precision and its loss need]
+    #[arg(long, value_name = "EPSILON", conflicts_with_all = ["minimize", "script"], allow_negative_numbers = true, value_parser = super::spsa::parse_width)]
+    pub probe_width: Option<Width>,
     /// Members that measure each slot. More members per slot teach the model more per round, and cost more bytes
     /// [default: 1; 3 with every aggregation rule except mean; 4 for language models with up to 65536 trained parameters]
     #[arg(long)]

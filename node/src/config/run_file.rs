@@ -162,7 +162,7 @@ const RUN_COMMENTS: &[(&str, &str)] = &[
     ),
     (
         "spsa",
-        "A member's most probes in the first rounds, their rows, and whether all rounds keep that size.",
+        "A member's most probes in the first rounds, their rows, whether all rounds keep that size, and the binary logarithm of a probe's width.",
     ),
     ("guard", "Whether updates that make the loss far worse are rolled back."),
     (

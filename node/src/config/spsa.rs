@@ -1,9 +1,13 @@
-//! A new run of SPSA: the size of its first rounds, and what the user is told of them.
+//! A new run of SPSA: the size of its first rounds, the width of its probes, and what the user is told of them.
 
 use anyhow::Result;
-use rumormill::run::manifest::Manifest;
+use rumormill::base::id::RunId;
+use rumormill::model::direction::Basis;
+use rumormill::run::manifest::{Manifest, Spsa};
 use rumormill::spsa::size::{self, RoundPlan};
+use rumormill::spsa::width::{Trials, Width};
 
+use crate::config::busy::busy;
 use crate::config::prepared::Prepared;
 use crate::config::run_args::RunArgs;
 use crate::console::refuse_if;
@@ -23,9 +27,44 @@ impl RunArgs {
             ),
         )?;
         let row_s = size::modelled_row_s(&**run.task.objective()?);
-        run.manifest.spsa = Some(size::settings(&run.manifest, row_s, self.probes));
+        let mut settings = size::settings(&run.manifest, row_s, self.probes);
+        // Its time goes into the hidden states of new rows. Fewer probes would only waste these.
+        settings.fixed |= run.spec.is_linear_probe();
+        let width = match self.probe_width {
+            Some(width) => width,
+            None if run.spec.is_users() => tried_width(run, settings.rows)?,
+            // The node's own models compute with 32 bits.
+            None => Width::USUAL,
+        };
+        run.manifest.spsa = Some(Spsa { width, ..settings });
         Ok(())
     }
+}
+
+/// The value of `--probe-width`.
+pub(super) fn parse_width(text: &str) -> Result<Width, &'static str> {
+    text.parse().ok().and_then(Width::nearest).ok_or("give a number from 0.000001 to 16")
+}
+
+/// The width that suits a program's loss on this number of `rows`.
+fn tried_width(run: &Prepared, rows: u32) -> Result<Width> {
+    let trials = Trials {
+        objective: &**run.task.objective()?,
+        state: &run.task.base,
+        basis: Basis { draws: RunId([0; 32]), ..run.manifest.basis() },
+        slots: run.manifest.subspace.slots_per_round,
+        population: run.task.population,
+        rows,
+    };
+    let width = busy("trying widths of probes", || trials.width());
+    run.works()?;
+    if width.is_none() {
+        say!(
+            "warning: probes of up to 1 per parameter find no slope in your loss, so the run will learn little or nothing; \
+             for a loss that moves in steps or is noisy, use rumormill.minimize or --minimize, or give a larger --probe-width"
+        );
+    }
+    Ok(width.unwrap_or_default())
 }
 
 /// Says what the members of a run do, if it has the settings of SPSA.
@@ -38,6 +77,9 @@ pub(super) fn statement(manifest: &Manifest) -> Option<String> {
     );
     if !manifest.spsa?.fixed {
         text += "; later rounds follow the members' speed and links";
+    }
+    if manifest.probe_width() != Width::USUAL {
+        text += &format!("; probes are {} wide (--probe-width)", manifest.probe_width().epsilon());
     }
     if manifest.subspace.audit_permille > 0 {
         text +=

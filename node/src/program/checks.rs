@@ -10,15 +10,22 @@ use super::ProgramObjective;
 const REPEATED_TOLERANCE: f64 = 1e-4;
 
 /// Asks a program each kind of question on a minibatch of these training rows. Returns whether it scores held-out rows.
+/// If the node `only_probes`, it asks for no gradient.
 ///
 /// # Errors
 /// Its answers cannot train a model.
-pub fn check_answers(program: &ProgramObjective, base: &State, rows: &[u32]) -> Result<bool> {
+pub fn check_answers(
+    program: &ProgramObjective,
+    base: &State,
+    rows: &[u32],
+    only_probes: bool,
+) -> Result<bool> {
+    let needs_gradient = program.is_differentiable() && !only_probes;
     let mut scratch = Scratch::default();
     let held_out = program.rows(Split::Sample);
     let judged = program.mean_at(base, &held_out[..rows.len().min(held_out.len())]);
     let mut gradient = vec![0.0; base.layout().dim()];
-    let first = match program.is_differentiable() {
+    let first = match needs_gradient {
         true => program.grads(base, rows, &mut gradient, &mut scratch),
         false => program.losses(base, &[None], rows, &mut scratch)[0],
     };
@@ -34,7 +41,7 @@ pub fn check_answers(program: &ProgramObjective, base: &State, rows: &[u32]) -> 
      draw all random numbers from the node's seed (in Python: from the default generators)"
         );
     }
-    if program.is_differentiable() {
+    if needs_gradient {
         check_gradient(base, &gradient)?;
     }
     Ok(judged.score.is_some())

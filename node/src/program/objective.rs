@@ -62,8 +62,12 @@ impl ProgramObjective {
         let parts = rows.len().div_ceil(self.batch);
         for part in 0..parts {
             let part = &rows[part * rows.len() / parts..(part + 1) * rows.len() / parts];
-            let Reply { loss, score } =
-                self.ask(Query::Evaluate { rows: part }, parameters, &mut []);
+            let evaluate = || self.ask(Query::Evaluate { rows: part }, parameters, &mut []);
+            // A loss that is not finite looks like divergence, so it must not be so only by chance.
+            let Reply { loss, score } = match evaluate() {
+                Reply { loss: None, .. } => evaluate(),
+                reply => reply,
+            };
             let add = |sum: Option<f64>, value: Option<f64>| {
                 Some(sum? + value? * part.len() as f64 / rows.len() as f64)
             };

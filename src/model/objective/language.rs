@@ -7,7 +7,7 @@
 //! language:chat;lora=8;tokens=512
 //! ```
 //!
-//! Settings with default values are left out. Each node knows itself where its weights are. The manifest's base hash
+//! A template's further lines follow it as `line=…`. Settings with default values are left out. Each node knows itself where its weights are. The manifest's base hash
 //! ensures that all nodes have the same weights.
 
 use std::fmt;
@@ -17,6 +17,7 @@ use serde::Deserialize;
 use smart_default::SmartDefault;
 use thiserror::Error;
 
+use super::Standardization;
 use super::reward::{Reward, RewardError};
 use rumormill_base::names::UnknownName;
 
@@ -83,6 +84,9 @@ pub struct LanguageSpec {
     /// Maximum number of tokens of these answers.
     #[default(ANSWER)]
     pub answer: u32,
+    /// With linear probing, only a head is trained, on last hidden states with this standardization. It
+    /// has no features until the run's creator has measured them.
+    pub linear_probe: Option<Standardization>,
 }
 
 /// Default for the number of answers to each prompt.
@@ -96,6 +100,9 @@ pub const TOKENS: u32 = 128;
 
 /// Default for the maximum number of tokens that are read of a conversation.
 pub const CHAT_TOKENS: u32 = 512;
+
+/// What begins the last setting of a linear probe. Its value has thousands of digits, and is not shown.
+pub const LINEAR_PROBE: &str = ";probe=";
 
 /// The largest rank of an adapter.
 pub const LORA_MAX: u16 = 1024;
@@ -125,6 +132,14 @@ impl LanguageSpec {
         LanguageSpec { task, ..LanguageSpec::default() }
     }
 
+    /// Whether it is a classifier for which no trained parameters are chosen.
+    pub fn is_open_classifier(&self) -> bool {
+        self.task == LanguageTask::Classify
+            && self.train.is_none()
+            && self.lora == 0
+            && self.head != Head::Prototype
+    }
+
     /// Checks what the types do not ensure, so that the text form can be read back.
     ///
     /// # Errors
@@ -139,7 +154,8 @@ impl LanguageSpec {
             return fail(template, "must have {} for the text, once");
         }
         let reward = self.reward.as_ref().map(Reward::to_string);
-        let texts = self.train.iter().chain(&self.template).chain(&reward);
+        let template = self.template.as_ref().map(|template| template.replace('\n', " "));
+        let texts = self.train.iter().chain(&template).chain(&reward);
         let words = self.labels.iter().flat_map(|(label, word)| [label, word]);
         if let Some(text) =
             texts.clone().chain(words.clone()).find(|text| text.contains([';', '\n']))
@@ -163,6 +179,9 @@ impl LanguageSpec {
         }
         if self.tokens.is_some_and(|tokens| !(2..=1 << 20).contains(&tokens)) {
             return fail("tokens", "must be between 2 and 1048576");
+        }
+        if self.linear_probe.is_some() && !self.is_open_classifier() {
+            return fail("probe", "needs the task classify, without train and lora");
         }
         if self.reward.is_some() && self.task != LanguageTask::Chat {
             return fail("reward", "needs the task chat");
@@ -212,6 +231,7 @@ impl FromStr for LanguageSpec {
                 "head" => spec.head = value.parse()?,
                 "train" => spec.train = Some(value.to_owned()),
                 "template" => spec.template = Some(value.to_owned()),
+                "line" => spec.template.get_or_insert_default().extend(["\n", value]),
                 "labels" => spec.labels = parse_labels(value)?,
                 "lora" => spec.lora = value.parse().map_err(|_| fail("is no number"))?,
                 "tokens" => spec.tokens = Some(value.parse().map_err(|_| fail("is no number"))?),
@@ -219,9 +239,14 @@ impl FromStr for LanguageSpec {
                 "reward" => spec.reward = Some(value.parse()?),
                 "samples" => spec.samples = value.parse().map_err(|_| fail("is no number"))?,
                 "answer" => spec.answer = value.parse().map_err(|_| fail("is no number"))?,
+                "probe" => {
+                    let fail =
+                        |problem| LanguageSpecError::Setting { setting: key.into(), problem };
+                    spec.linear_probe = Some(value.parse().map_err(fail)?);
+                }
                 _ => {
                     return Err(fail(
-                        "is unknown; known are head, train, template, labels, lora, tokens, budget, reward, samples and answer",
+                        "is unknown; known are head, train, template, line, labels, lora, tokens, budget, reward, samples, answer and probe",
                     ));
                 }
             }
@@ -241,7 +266,7 @@ impl fmt::Display for LanguageSpec {
             write!(f, ";train={train}")?;
         }
         if let Some(template) = &self.template {
-            write!(f, ";template={template}")?;
+            write!(f, ";template={}", template.replace('\n', ";line="))?;
         }
         for (index, (label, word)) in self.labels.iter().enumerate() {
             let before = if index == 0 { ";labels=" } else { "," };
@@ -262,6 +287,9 @@ impl fmt::Display for LanguageSpec {
                 write!(f, ";{key}={value}")?;
             }
         }
+        if let Some(standardization) = &self.linear_probe {
+            write!(f, "{LINEAR_PROBE}{standardization}")?;
+        }
         Ok(())
     }
 }
@@ -276,6 +304,8 @@ mod tests {
             "classify",
             "causal;tokens=64;budget=512",
             "chat;lora=8",
+            "classify;template=Question: {};line=;line=It asks for a",
+            "classify;tokens=64;probe=3f804000",
             "chat;reward=regex:^[a-c]:;samples=4;answer=8",
             "chat;reward=command:0123456789abcdef:python3 score.py",
             "classify;head=linear;train=encoder.*|classifier.*;lora=8",
@@ -283,6 +313,8 @@ mod tests {
         ] {
             assert_eq!(text.parse::<LanguageSpec>().unwrap().to_string(), text);
         }
+        let lines: LanguageSpec = "classify;template={};line=It was".parse().unwrap();
+        assert_eq!(lines.template.unwrap(), "{}\nIt was");
         let defaults: LanguageSpec = "classify;head=both;lora=0;budget=0".parse().unwrap();
         assert_eq!(defaults.to_string(), "classify");
     }
@@ -299,6 +331,8 @@ mod tests {
             ("classify;labels=0", "LABEL:WORD"),
             ("classify;labels=0:a,0:b", "twice"),
             ("classify;train", "no value"),
+            ("classify;probe=3f800000", "damaged"),
+            ("classify;lora=2;probe=", "without train and lora"),
             ("classify;reward=f1", "task chat"),
             ("chat;reward=length:0", "length:WORDS"),
         ] {

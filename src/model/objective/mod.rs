@@ -26,11 +26,13 @@ pub mod device;
 pub mod language;
 pub mod reward;
 mod spec;
+mod standardization;
 mod table_model;
 
 pub use batched::{BatchedProbes, PageProbes};
 pub use confusion::Confusion;
 pub use spec::{BLACK_BOX, CLIP, DEPTH_MAX, HIDDEN_MAX, ModelSpec, ModelSpecError, SCRIPT};
+pub use standardization::Standardization;
 pub use table_model::{BuildError, Sparse, TableModel, clipped};
 
 /// Maximum number of parameters: 1 GiB as `f32`.

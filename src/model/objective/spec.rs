@@ -75,6 +75,11 @@ impl ModelSpec {
         matches!(self, ModelSpec::Program { .. } | ModelSpec::Script | ModelSpec::BlackBox)
     }
 
+    /// Whether it is a linear head on a frozen language model.
+    pub fn is_linear_probe(&self) -> bool {
+        matches!(self, ModelSpec::Language(spec) if spec.linear_probe.is_some())
+    }
+
     /// Whether it is one of the small models for tables and images.
     pub fn is_built_in(&self) -> bool {
         !self.is_users() && !matches!(self, ModelSpec::Language(_))

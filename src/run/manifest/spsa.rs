@@ -5,8 +5,9 @@ use serde::{Deserialize, Serialize};
 use super::check::{check_ranges, require};
 use super::{Manifest, ManifestError, MethodKind};
 use crate::aggregation::Rule;
+use crate::spsa::width::Width;
 
-/// The size of the first rounds. Later ones follow the members' speed and links.
+/// The probes of the first rounds. The sizes of later ones follow the members' speed and links.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Spsa {
@@ -16,6 +17,9 @@ pub struct Spsa {
     pub rows: u32,
     /// Whether all rounds keep this size.
     pub fixed: bool,
+    /// The width of probes, as a binary logarithm.
+    #[serde(default)]
+    pub width: Width,
 }
 
 impl Manifest {
@@ -23,6 +27,11 @@ impl Manifest {
     pub fn has_ratings(&self) -> bool {
         let is_monna = matches!(self.subspace.selection, Rule::Nna | Rule::Nnm);
         self.spsa.is_some() && is_monna && self.subspace.overrides.rule.is_none()
+    }
+
+    /// The width of the run's probes.
+    pub fn probe_width(&self) -> Width {
+        self.spsa.map_or(Width::USUAL, |spsa| spsa.width)
     }
 
     /// Whether the run has SPSA, and its probes are so cheap that members need not split their rows.
@@ -36,6 +45,11 @@ impl Manifest {
             self.method == MethodKind::Spsa && !self.is_black_box(),
             "spsa",
             "is only for a model with the method spsa: leave it out"
+        );
+        require!(
+            (Width::MIN..=Width::MAX).contains(&spsa.width),
+            "spsa.width",
+            "must be between -20 and 4"
         );
         check_ranges(&[
             ("spsa.probes", spsa.probes.into(), 1, self.subspace.slots_per_round.into()),

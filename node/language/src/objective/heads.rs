@@ -46,7 +46,7 @@ impl LanguageModel {
                 }
                 Ok([weight, bias])
             });
-        Some(Classifier { weight, bias, labels: labels.clone() })
+        Some(Classifier { weight, bias, labels: labels.clone(), answers: Vec::new() })
     }
 }
 
@@ -142,7 +142,7 @@ impl<'a> Passes<'a> {
     }
 
     /// The rows of the output matrix for the labels' first tokens, by end.
-    fn answer_words(&self) -> Result<Vec<Tensor>> {
+    pub(super) fn answer_words(&self) -> Result<Vec<Tensor>> {
         let numbers = std::collections::BTreeSet::from_iter(self.core.answers.iter().copied());
         let rows = self.view.rows(&self.source, |model| model.output(), Vec::from_iter(numbers))?;
         rows.iter().map(|rows| rows.read(&self.core.answers)).collect()

@@ -108,11 +108,7 @@ impl<'a> Passes<'a> {
     /// Some texts of a table.
     pub(super) fn rows(&self, split: Split, rows: &[u32]) -> Rows<'a> {
         let tokens = self.texts.split(split);
-        let first = match split {
-            Split::Train => 0,
-            Split::Test | Split::Sample => self.texts.train.sequences.len(),
-        };
-        let entry = |row: &u32| (self.core.depth > 0).then_some(first + *row as usize);
+        let entry = |row: &u32| (self.core.depth > 0).then_some(self.texts.entry(split, *row));
         Rows {
             sequences: rows.iter().map(|row| &*tokens.sequences[*row as usize]).collect(),
             entries: rows.iter().map(entry).collect(),

@@ -114,7 +114,8 @@ class TorchModel:
         with torch.enable_grad():
             value = bare(loss(torch.from_numpy(rows)))
         if not (torch.is_tensor(value) and value.requires_grad):
-            raise TypeError("loss returns no tensor with a gradient; compute it from the model, without .item()")
+            remedy = 'compute it from the model, without .item(), or pass method="spsa"'
+            raise TypeError(f"loss returns no tensor with a gradient; {remedy}")
         if not self.is_checked and any(parameter.grad is not None for parameter in self.trained.values()):
             raise RuntimeError("loss calls backward() itself; only return the loss, and the package does that")
         value.backward()

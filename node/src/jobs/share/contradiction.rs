@@ -15,6 +15,7 @@ use rumormill::subspace::learning_rate::LocalStepsChoice;
 use crate::config::prepared::Prepared;
 use crate::config::run_args::{RunArgs, TaskName};
 use crate::config::run_file::RunFile;
+use crate::console::model_name;
 use crate::member::earlier_model::with_earlier_model;
 use crate::storage::exported::Exported;
 use crate::storage::{warm, weights};
@@ -81,11 +82,15 @@ fn in_model(args: &RunArgs, defaults: &RunArgs, file: &RunFile) -> Result<Option
             args.inputs.weights.clone_from(&file.node.inputs.weights);
             args.inputs.data.clone_from(&file.node.inputs.data);
             let ModelSpec::Language(asked) = args.spec()? else { return Ok(None) };
-            // These two defaults follow from weights and data.
+            // These defaults follow from weights and data.
             let head = if asked.head == Head::Both { ours.head } else { asked.head };
             let asked =
                 LanguageSpec { lora: args.language.lora.unwrap_or(ours.lora), head, ..asked };
-            differs("weights with its flags", Some(asked), ours)
+            let is_open = args.language.lora.is_none() && asked.is_open_classifier();
+            let name = |spec: &LanguageSpec| model_name(&spec.to_string());
+            let linear_probe = if is_open { ours.linear_probe.clone() } else { None };
+            let asked = LanguageSpec { linear_probe, ..asked };
+            differs("weights with its flags", Some(name(&asked)), name(ours))
         }
         _ if args.language != defaults.language => {
             differs("lora or another flag", Some("for language models"), has)
@@ -194,6 +199,11 @@ fn in_manifest(args: &RunArgs, defaults: &RunArgs, run: &Manifest) -> Option<Dif
             run.spsa
                 .filter(|spsa| spsa.fixed)
                 .map_or("auto".into(), |spsa| spsa.probes.to_string()),
+        ),
+        differs(
+            "probe-width",
+            args.probe_width.map(|width| width.epsilon()),
+            run.probe_width().epsilon(),
         ),
         differs("redundancy", args.redundancy, run.subspace.redundancy),
         differs("rounds-per-height", args.rounds_per_height, run.rounds_per_height),

@@ -1,0 +1,132 @@
+//! Between a head on standardized features and one on the model's own hidden states.
+//!
+//! ```text
+//! z = (h / level(h) − mean) / deviation        logits = z · W + b
+//! ```
+//!
+//! An encoder's `level` is 1. A decoder's output matrix has no bias, so there the head has to be
+//! linear in `h`. Its `level` is the part of the mean that `h` contains, which is near 1. The exported
+//! logits are `level(h)` times those above. They give the same classes, and evaluations use them.
+
+use rumormill_data::Dataset;
+use rumormill_model::objective::Standardization;
+use rumormill_model::params::State;
+
+use crate::export::Classifier;
+use crate::folder::Folder;
+use crate::kernel::dot;
+use crate::load::{self, LanguageError};
+use crate::spec::LanguageSpec;
+
+/// In training, no text has a lower level, however unusual it is.
+const LEVEL_MIN: f32 = 0.25;
+
+/// What the parameters of a linear probe mean. It needs none of the model's weights.
+#[derive(Clone)]
+pub struct StandardizedHead {
+    standardization: Standardization,
+    /// A decoder's level is the product of its hidden state with this vector.
+    level: Option<Vec<f32>>,
+    labels: Vec<String>,
+    answers: Vec<u32>,
+}
+
+impl StandardizedHead {
+    /// The head for the classes of a dataset.
+    ///
+    /// # Errors
+    /// If the standardization or the labels' words do not fit the model.
+    pub fn new(
+        folder: &Folder,
+        spec: &LanguageSpec,
+        dataset: &Dataset,
+        standardization: Standardization,
+    ) -> Result<StandardizedHead, LanguageError> {
+        if standardization.features().len() != folder.config.hidden {
+            return Err(LanguageError::Task(format!(
+                "{} has other hidden states than the run; name the run's own --weights",
+                folder.path.display()
+            )));
+        }
+        let is_decoder = folder.config.is_decoder();
+        Ok(StandardizedHead {
+            level: is_decoder.then(|| level(&standardization)),
+            standardization,
+            labels: dataset.class_names.clone(),
+            answers: if is_decoder { load::answers(folder, spec, dataset)? } else { Vec::new() },
+        })
+    }
+
+    /// The standardization of the hidden states.
+    pub fn standardization(&self) -> &Standardization {
+        &self.standardization
+    }
+
+    /// The features of a text with this hidden state.
+    pub(super) fn features<'a>(&'a self, hidden: &'a [f32]) -> impl Iterator<Item = f32> + 'a {
+        let level = self.level.as_ref().map_or(1.0, |level| dot(level, hidden).max(LEVEL_MIN));
+        let features = hidden.iter().zip(self.standardization.features());
+        features.map(move |(value, (mean, deviation))| (value / level - mean) / deviation)
+    }
+
+    /// The head at a state, as a linear layer on hidden states. `None` if the state has another size.
+    pub fn classifier_at(&self, state: &State) -> Option<Classifier> {
+        let classes = self.labels.len();
+        let parameters = state.to_vec();
+        let (weights, biases) =
+            parameters.split_at_checked(self.standardization.features().len() * classes)?;
+        if biases.len() != classes {
+            return None;
+        }
+        let mut classifier = Classifier {
+            weight: Vec::new(),
+            bias: Vec::new(),
+            labels: self.labels.clone(),
+            answers: self.answers.clone(),
+        };
+        for (class, mut bias) in biases.iter().copied().enumerate() {
+            let mut row = Vec::from_iter(weights[class..].iter().step_by(classes).copied());
+            for (weight, (mean, deviation)) in row.iter_mut().zip(self.standardization.features()) {
+                *weight /= deviation;
+                bias -= *weight * mean;
+            }
+            if let Some(level) = &self.level {
+                for (weight, level) in row.iter_mut().zip(level) {
+                    *weight += bias * level;
+                }
+                bias = 0.0;
+            }
+            classifier.weight.extend(row);
+            classifier.bias.push(bias);
+        }
+        Some(classifier)
+    }
+
+    /// The parameters that give the classes of a `classifier`.
+    pub(super) fn parameters_of(&self, classifier: &Classifier) -> Vec<f32> {
+        let features = self.standardization.features();
+        let width = features.len();
+        let mut weights = Vec::new();
+        let mut biases = classifier.bias.clone();
+        for (feature, (mean, deviation)) in features.enumerate() {
+            let column = || classifier.weight[feature..].iter().step_by(width);
+            // What all classes share changes no probability.
+            let shared = column().sum::<f32>() / biases.len() as f32;
+            for (bias, weight) in biases.iter_mut().zip(column()) {
+                weights.push((weight - shared) * deviation);
+                *bias += (weight - shared) * mean;
+            }
+        }
+        [weights, biases].concat()
+    }
+}
+
+/// The vector whose product with the mean is 1, and varies least if features are uncorrelated.
+fn level(standardization: &Standardization) -> Vec<f32> {
+    let ratios = standardization.features().map(|(mean, deviation)| (mean / deviation).powi(2));
+    let sum = ratios.sum::<f32>().max(f32::MIN_POSITIVE);
+    standardization
+        .features()
+        .map(|(mean, deviation)| mean / (deviation * deviation) / sum)
+        .collect()
+}

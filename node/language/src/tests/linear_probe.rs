@@ -1,0 +1,84 @@
+//! A linear head on frozen models.
+
+use rumormill_model::direction::Page;
+use rumormill_model::objective::PageProbes;
+
+use super::*;
+
+const MODELS: [(&str, &str); 3] = [("bert", "bert."), ("llama", "model."), ("qwen2", "model.")];
+const SPEC: &str = "classify;template={} it was;labels=pos:good,neg:bad;tokens=22;probe=";
+
+fn probe(files: &Files, spec: &str) -> Result<(LinearProbe, State), LanguageError> {
+    let device = rumormill_model::objective::device::Device::Cpu;
+    let probe =
+        LinearProbe::new(device, &read(files, "m")?, &spec.parse().unwrap(), &dataset(ROWS))?;
+    let state = State::from_base(probe.tensors(), probe.base(1)).unwrap();
+    Ok((probe, state))
+}
+
+fn loss(probe: &LinearProbe, state: &State) -> f64 {
+    probe.quality(state, Split::Test, &mut Scratch::default()).loss
+}
+
+#[test]
+fn batched_probes_are_the_losses_at_their_own_weights() {
+    let (probe, mut state) = probe(&folder_files("llama", "model."), SPEC).unwrap();
+    step(&mut state, 0.05);
+    let page = Page::new(&RunId([3; 32]), Round(1), 0);
+    let probes = PageProbes { page, slots: &[0, 5, 17], batch: &[2, 0, 2], epsilon_log2: -6 };
+    let changes = probe.batched_probes().unwrap().loss_changes(&state, probes, 1);
+    for (slot, change) in probes.slots.iter().zip(changes) {
+        let end = End { direction: &page.direction(*slot as u32), epsilon_log2: -6, plus: true };
+        let losses =
+            probe.losses(&state, &[None, Some(end)], probes.batch, &mut Scratch::default());
+        let plain = losses[1] - losses[0];
+        assert!(plain.abs() > 1e-4 && (change - plain).abs() < ROUNDING, "{change} {plain}");
+    }
+}
+
+#[test]
+fn an_export_has_the_classes_of_the_head_and_a_later_run_goes_on_from_it() {
+    for (model_type, prefix) in MODELS {
+        let files = folder_files(model_type, prefix);
+        let (first, mut state) = probe(&files, SPEC).unwrap();
+        assert!((loss(&first, &state) - 2f64.ln()).abs() < ROUNDING);
+        step(&mut state, 0.2);
+        let expected = loss(&first, &state);
+        assert!((expected - 2f64.ln()).abs() > 0.01, "{model_type}: {expected}");
+        for row in 0..dataset(ROWS).train.rows() as u32 {
+            // A row's loss is below ln 2 if its class wins. Training must see the same classes.
+            let trained = first.validation_loss(&state, &[row], 1, &mut Scratch::default());
+            let one = text_of_row(row as usize);
+            let folder =
+                read(&exported_with(&files, first.head().classifier_at(&state), &state), "m");
+            let labels = vec!["neg".into(), "pos".into()];
+            let found =
+                Trained { model: SPEC.into(), labels }.probabilities(&folder.unwrap(), vec![one]);
+            let of_label = found.unwrap()[0][usize::from(dataset(ROWS).train.labels[row as usize])];
+            assert_eq!(trained < 2f64.ln(), of_label > 0.5, "{model_type}: row {row}");
+        }
+
+        let exported = exported_with(&files, first.head().classifier_at(&state), &state);
+        let (plain, plain_state) =
+            joined(&exported, &SPEC.replace("probe=", "head=linear"), &dataset(ROWS)).unwrap();
+        assert!((held_out_loss(&plain, &plain_state) - expected).abs() < 1e-3, "{model_type}");
+        let (later, base) = probe(&exported, SPEC).unwrap();
+        assert!((loss(&later, &base) - expected).abs() < 1e-3, "{model_type}");
+    }
+}
+
+fn text_of_row(row: usize) -> String {
+    let rumormill_data::Features::Text(texts) = dataset(ROWS).train.features else { panic!() };
+    texts[row].clone()
+}
+
+#[test]
+fn members_take_the_standardization_of_the_run() {
+    let files = folder_files("llama", "model.");
+    let width = read(&files, "m").unwrap().config.hidden;
+    let given = "3f804000".repeat(width);
+    let (member, _) = probe(&files, &format!("{SPEC}{given}")).unwrap();
+    assert!(member.head().standardization().features().all(|feature| feature == (1.0, 2.0)));
+    let refusal = probe(&files, &format!("{SPEC}3f804000")).err().unwrap().to_string();
+    assert!(refusal.contains("--weights"), "{refusal}");
+}

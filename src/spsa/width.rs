@@ -1,0 +1,241 @@
+//! The width ε of probes.
+//!
+//! A narrow probe measures the slope best, but only if the loss can show so small a change. Weights
+//! of 16 bits round it away, and so does a loss that moves in steps, such as an error rate. So the
+//! creator of a run widens the probes until they agree with those of twice their width.
+
+use serde::{Deserialize, Serialize};
+
+use super::probe::{self, Directions};
+use crate::base::float::pow2_f64;
+use crate::base::id::{NodeId, Round, Slot};
+use crate::base::sample::minibatch;
+use crate::model::direction::Basis;
+use crate::model::objective::{Objective, Scratch};
+use crate::model::params::State;
+
+/// A width suffices if its probes have this cosine with those of the next one.
+const AGREEMENT_ENOUGH: f64 = 0.97;
+
+/// Below this cosine at all widths, probes measure mostly noise.
+const AGREEMENT_MIN: f64 = 0.4;
+
+/// Each width is tried in this number of minibatches, with this number of directions each.
+const MINIBATCHES: u64 = 4;
+const SLOTS: u32 = 8;
+
+/// The binary logarithm of ε.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct Width(pub i8);
+
+impl Width {
+    /// With `2⁻¹¹`, the correlation of one-sided projected gradients with exact ones is at least 0.998. With
+    /// `2⁻⁸`, it is 0.97 (measured on MNIST, `mlp:32`).
+    pub const USUAL: Width = Width(-11);
+
+    /// The limits of a run's width.
+    pub const MIN: Width = Width(-20);
+    /// See [`Width::MIN`].
+    pub const MAX: Width = Width(4);
+
+    /// The widest probes that are tried.
+    const TRIED_MAX: Width = Width(0);
+
+    /// The nearest power of two. `None` if that is beyond the limits.
+    pub fn nearest(epsilon: f64) -> Option<Width> {
+        let log2 = epsilon.log2().round();
+        (f64::from(Width::MIN.0)..=f64::from(Width::MAX.0))
+            .contains(&log2)
+            .then_some(Width(log2 as i8))
+    }
+
+    /// ε.
+    pub fn epsilon(self) -> f64 {
+        pow2_f64(self.0.into())
+    }
+}
+
+impl Default for Width {
+    fn default() -> Width {
+        Width::USUAL
+    }
+}
+
+/// Probes of a base model on a few minibatches.
+pub struct Trials<'a> {
+    /// The model.
+    pub objective: &'a dyn Objective,
+    /// Its base.
+    pub state: &'a State,
+    /// What directions and minibatches are drawn from.
+    pub basis: Basis,
+    /// The number of directions in a round.
+    pub slots: u32,
+    /// The rows of the training table.
+    pub population: usize,
+    /// The rows of a probe.
+    pub rows: u32,
+}
+
+impl Trials<'_> {
+    /// The narrowest width from the usual one on that suffices, or else the best one. `None` if
+    /// probes measure nothing at any width.
+    pub fn width(&self) -> Option<Width> {
+        let mut scratch = Scratch::default();
+        let mut narrow = self.slopes(Width::USUAL, &mut scratch);
+        let mut best = (AGREEMENT_MIN, None);
+        for width in (Width::USUAL.0..Width::TRIED_MAX.0).map(Width) {
+            let wide = self.slopes(Width(width.0 + 1), &mut scratch);
+            let agreement = cosine(&narrow, &wide);
+            if agreement >= AGREEMENT_ENOUGH {
+                return Some(width);
+            }
+            if agreement > best.0 {
+                best = (agreement, Some(width));
+            }
+            narrow = wide;
+        }
+        best.1
+    }
+
+    fn slopes(&self, width: Width, scratch: &mut Scratch) -> Vec<f64> {
+        let slots = Vec::from_iter((0..SLOTS.min(self.slots)).map(Slot));
+        let mut rows = vec![0; self.rows as usize];
+        let mut slopes = Vec::new();
+        for round in (0..MINIBATCHES).map(Round) {
+            minibatch(&self.basis.draws, &NodeId([0; 32]), round, self.population, &mut rows);
+            let along = Directions { basis: &self.basis, round, slots: &slots };
+            slopes.extend(probe::two_sided(
+                self.objective,
+                self.state,
+                along,
+                width,
+                &rows,
+                scratch,
+            ));
+        }
+        slopes
+    }
+}
+
+/// The cosine over the pairs that are finite. It is NaN if one side has only zeros.
+fn cosine(first: &[f64], second: &[f64]) -> f64 {
+    let (mut product, mut first_square, mut second_square) = (0.0, 0.0, 0.0);
+    for (a, b) in first.iter().zip(second).filter(|(a, b)| a.is_finite() && b.is_finite()) {
+        product += a * b;
+        first_square += a * a;
+        second_square += b * b;
+    }
+    product / (first_square * second_square).sqrt()
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::atomic::{AtomicUsize, Ordering};
+
+    use super::*;
+    use crate::base::id::RunId;
+    use crate::model::objective::{Evaluation, Split, TensorSpec};
+    use crate::model::params::End;
+
+    const BASIS: Basis = Basis { draws: RunId([1; 32]), pages: 1 };
+
+    /// A loss of 64 weights, which also gets the number of its call.
+    struct Loss(fn(&[f32], usize) -> f64, AtomicUsize);
+
+    impl Objective for Loss {
+        fn tensors(&self) -> Vec<TensorSpec> {
+            vec![TensorSpec::new("weights", &[64])]
+        }
+
+        fn base(&self, _: u64) -> Vec<f32> {
+            (0..64).map(|index| 1.0 + index as f32 / 128.0).collect()
+        }
+
+        fn losses(
+            &self,
+            state: &State,
+            ends: &[Option<End<'_>>],
+            _: &[u32],
+            _: &mut Scratch,
+        ) -> Vec<f64> {
+            let loss = |end: &Option<End<'_>>| {
+                let mut weights = [0.0; 64];
+                state.write(*end, &mut weights);
+                self.0(&weights, self.1.fetch_add(1, Ordering::Relaxed))
+            };
+            ends.iter().map(loss).collect()
+        }
+
+        fn grads(&self, _: &State, _: &[u32], _: &mut [f32], _: &mut Scratch) -> f64 {
+            unreachable!("probes need no gradient")
+        }
+
+        fn quality(&self, _: &State, _: Split, _: &mut Scratch) -> Evaluation {
+            Evaluation::default()
+        }
+    }
+
+    fn with_state(loss: fn(&[f32], usize) -> f64) -> (Loss, State) {
+        let objective = Loss(loss, AtomicUsize::new(0));
+        let state = State::from_base(objective.tensors(), objective.base(0)).unwrap();
+        (objective, state)
+    }
+
+    fn width(loss: fn(&[f32], usize) -> f64) -> Option<Width> {
+        let (objective, state) = with_state(loss);
+        Trials {
+            objective: &objective,
+            state: &state,
+            basis: BASIS,
+            slots: 64,
+            population: 1,
+            rows: 1,
+        }
+        .width()
+    }
+
+    fn squares(weights: impl Iterator<Item = f32>) -> f64 {
+        weights.map(|weight| f64::from(weight).powi(2)).sum()
+    }
+
+    #[test]
+    fn probes_are_as_narrow_as_the_loss_allows() {
+        assert_eq!(width(|weights, _| squares(weights.iter().copied())), Some(Width::USUAL));
+        let in_bfloat16 = |weights: &[f32], _| {
+            squares(weights.iter().map(|weight| (weight * 128.0).round() / 128.0))
+        };
+        assert!((Width(-8)..=Width(-7)).contains(&width(in_bfloat16).unwrap()));
+        let in_steps = |weights: &[f32], _| squares(weights.iter().copied()).round();
+        assert!((Width(-4)..=Width(-2)).contains(&width(in_steps).unwrap()));
+        assert_eq!(width(|_, _| 1.0), None);
+    }
+
+    #[test]
+    fn a_loss_that_is_not_finite_costs_only_its_own_probe() {
+        let slots = Vec::from_iter((0..32).map(Slot));
+        let along = Directions { basis: &BASIS, round: Round(0), slots: &slots };
+        let measured = |loss| {
+            let (objective, state) = with_state(loss);
+            probe::measure(
+                &objective,
+                &state,
+                along,
+                Width::USUAL,
+                &[0],
+                1,
+                &mut Scratch::default(),
+            )
+        };
+        let sound = measured(|weights, _| squares(weights.iter().copied()));
+        // The first call is for the weights themselves.
+        let faulty =
+            measured(
+                |weights, call| {
+                    if call % 16 == 0 { f64::NAN } else { squares(weights.iter().copied()) }
+                },
+            );
+        assert_eq!(faulty.iter().filter(|slope| slope.is_nan()).count(), 2);
+        assert!(cosine(&sound, &faulty) > 0.95);
+    }
+}
