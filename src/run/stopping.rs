@@ -144,7 +144,9 @@ impl Losses {
 
     fn are_flat(&self, manifest: &Manifest) -> bool {
         let least = if manifest.has_noisy_losses() { PATIENCE_MAX } else { PATIENCE_MIN };
-        let patience = (self.fallen.heights / 2).clamp(least, longest(manifest, PATIENCE_MAX));
+        // The loss of SPSA is so noisy that one lucky model can look best for long.
+        let share = if manifest.spsa.is_some() { 1 } else { 2 };
+        let patience = (self.fallen.heights / share).clamp(least, longest(manifest, PATIENCE_MAX));
         self.last.heights >= self.fallen.heights + patience
     }
 }

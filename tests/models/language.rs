@@ -152,6 +152,32 @@ fn a_language_model_is_trained_over_sockets_and_written_back() {
 }
 
 #[test]
+#[ignore = "longer: takes a few seconds"]
+fn spsa_trains_a_linear_head_against_a_liar_unless_other_parameters_are_chosen() {
+    let home = Home::empty();
+    let flags = prepared(&home.path(""), 1).join(" ") + " --method spsa --labels 0:bad,1:good";
+    let run = simulate(&home, &format!("{flags} --nodes 4 --rounds 160 --faulty 1:sign-flip"));
+    assert!(run.accuracy > 0.85, "{run:?}");
+    for (chosen, is_linear) in [("", true), (" --lora 2", false), (" --lora 0", false)] {
+        let said = home.run(&format!("local {flags} --nodes 1 --rounds 8{chosen}"), 0).stderr;
+        assert_eq!(said.contains("linear probing"), is_linear, "{said}");
+    }
+}
+
+#[test]
+#[ignore = "longer: takes a few seconds"]
+fn processes_share_the_standardization_of_a_linear_head_and_export_it() {
+    let home = Home::empty();
+    let flags = prepared(&home.path(""), 1).join(" ");
+    let command = format!("local {flags} --method spsa --nodes 2 --processes --rounds 16");
+    let result = home.run(&format!("{command} --json --export tuned"), 0).json();
+    assert_eq!(result["agreement"]["identical"], true);
+    assert_eq!(result["passes"]["backward"], 0);
+    let predicted = home.run("predict --model tuned --data reviews.tsv", 0);
+    assert_eq!(predicted.stdout.lines().count(), 121);
+}
+
+#[test]
 #[ignore = "sweeps: takes long"]
 fn a_language_model_learns_the_reviews_by_either_method() {
     let home = Home::empty();
