@@ -364,6 +364,15 @@ mod tests {
     }
 
     #[test]
+    fn spsa_waits_for_a_lower_loss_as_long_as_it_has_learned() {
+        let mut spsa = run(1);
+        spsa.spsa = Some(crate::spsa::size::settings(&spsa, None, None));
+        // The loss is flat from model 25 to 47.
+        let loss = |at: f32| 0.99_f32.powf(at.min(25.0) + at.max(47.0) - 47.0);
+        assert_eq!([run(1), spsa].map(|run| follow(run, loss, |_| 1.0).is_flat()), [true, false]);
+    }
+
+    #[test]
     fn annealing_goes_on_while_the_loss_falls_again_but_not_beyond_the_limits() {
         // The loss is flat from model 6 to 18, and then falls up to model `last`.
         let heights = |anneals, last: f32, time_limit_ms| {

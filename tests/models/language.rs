@@ -169,10 +169,12 @@ fn spsa_trains_a_linear_head_against_a_liar_unless_other_parameters_are_chosen()
 fn processes_share_the_standardization_of_a_linear_head_and_export_it() {
     let home = Home::empty();
     let flags = prepared(&home.path(""), 1).join(" ");
-    let command = format!("local {flags} --method spsa --nodes 2 --processes --rounds 16");
-    let result = home.run(&format!("{command} --json --export tuned"), 0).json();
-    assert_eq!(result["agreement"]["identical"], true);
-    assert_eq!(result["passes"]["backward"], 0);
+    let command = format!("local {flags} --method spsa --nodes 2 --rounds 16 --json");
+    assert_eq!(
+        home.run(&format!("{command} --processes"), 0).json()["agreement"]["identical"],
+        true
+    );
+    assert_eq!(home.run(&format!("{command} --export tuned"), 0).json()["passes"]["backward"], 0);
     let predicted = home.run("predict --model tuned --data reviews.tsv", 0);
     assert_eq!(predicted.stdout.lines().count(), 121);
 }

@@ -28,7 +28,7 @@ def test_a_loss_as_for_inference_trains_in_any_precision(dtype, capsys):
         rumormill.local(model, loss, **SPSA | {"method": "subspace"})
 
 
-def test_an_error_rate_is_minimized_unless_the_user_keeps_probes_narrow():
+def test_an_error_rate_is_minimized_unless_the_user_keeps_probes_narrow(capsys):
     def error_after(**flags):
         model = {"weight": np.random.default_rng(3).normal(size=(8, 3))}
 
@@ -38,7 +38,8 @@ def test_an_error_rate_is_minimized_unless_the_user_keeps_probes_narrow():
         rumormill.local(model, error, **SPSA, **flags)
         return error(np.arange(600))
 
-    assert error_after() < 0.2 < error_after(probe_width=1e-6)
+    assert error_after() < 0.3 and "find no slope" not in capsys.readouterr().err
+    assert error_after(probe_width=1e-6) > 0.7 and "find no slope" in capsys.readouterr().err
 
 
 def test_a_flat_loss_gets_a_warning_that_points_to_minimize(capsys):

@@ -30,11 +30,10 @@ impl RunArgs {
         let mut settings = size::settings(&run.manifest, row_s, self.probes);
         // Its time goes into the hidden states of new rows. Fewer probes would only waste these.
         settings.fixed |= run.spec.is_linear_probe();
-        let width = match self.probe_width {
-            Some(width) => width,
-            None if run.spec.is_users() => tried_width(run, settings.rows)?,
+        let width = match run.spec.is_users() {
+            true => tried_width(run, settings.rows, self.probe_width)?,
             // The node's own models compute with 32 bits.
-            None => Width::USUAL,
+            false => self.probe_width.unwrap_or_default(),
         };
         run.manifest.spsa = Some(Spsa { width, ..settings });
         Ok(())
@@ -46,8 +45,8 @@ pub(super) fn parse_width(text: &str) -> Result<Width, &'static str> {
     text.parse().ok().and_then(Width::nearest).ok_or("give a number from 0.000001 to 16")
 }
 
-/// The width that suits a program's loss on this number of `rows`.
-fn tried_width(run: &Prepared, rows: u32) -> Result<Width> {
+/// The width that suits a program's loss on this number of `rows`, unless one is `given`.
+fn tried_width(run: &Prepared, rows: u32, given: Option<Width>) -> Result<Width> {
     let trials = Trials {
         objective: &**run.task.objective()?,
         state: &run.task.base,
@@ -56,15 +55,18 @@ fn tried_width(run: &Prepared, rows: u32) -> Result<Width> {
         population: run.task.population,
         rows,
     };
-    let width = busy("trying widths of probes", || trials.width());
+    let width = busy("trying widths of probes", || match given {
+        Some(width) => trials.has_slopes(width).then_some(width),
+        None => trials.width(),
+    });
     run.works()?;
     if width.is_none() {
         say!(
-            "warning: probes of up to 1 per parameter find no slope in your loss, so the run will learn little or nothing; \
+            "warning: the probes find no slope in your loss, so the run will learn little or nothing; \
              for a loss that moves in steps or is noisy, use rumormill.minimize or --minimize, or give a larger --probe-width"
         );
     }
-    Ok(width.unwrap_or_default())
+    Ok(width.or(given).unwrap_or_default())
 }
 
 /// Says what the members of a run do, if it has the settings of SPSA.

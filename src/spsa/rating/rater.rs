@@ -130,6 +130,7 @@ mod tests {
         for (at_first, expected) in [([1.0; 7], &[6][..]), (unlike, &[])] {
             let mut rater = Rater::default();
             objections(&mut rater, at_first, pushes, &[]);
+            objections(&mut rater, unlike, pushes, &[]);
             assert_eq!(objections(&mut rater, unlike, pushes, &[6]), expected);
         }
     }

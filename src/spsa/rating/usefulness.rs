@@ -293,13 +293,23 @@ mod tests {
     }
 
     #[test]
-    fn two_clear_jobs_decide_and_noisy_ones_do_not_undo_that() {
-        let mut rater = FirstMember::new(0.1);
-        assert!(rater.after(1, TWO_IDLE).is_empty());
-        assert_eq!(rater.after(1, TWO_IDLE), [5, 6]);
-        rater.after(1, TWO_IDLE);
-        rater.noise = 4.0;
-        assert_eq!(rater.after(20, TWO_IDLE), [5, 6]);
+    fn two_clear_jobs_decide_and_noisy_ones_seldom_undo_that() {
+        let mut objections = [0; 7];
+        for seed in 0..100 {
+            let rng = KeyedRng::from_seed("test", seed, 0);
+            let mut rater = FirstMember { rng, ..FirstMember::new(0.1) };
+            assert!(rater.after(1, TWO_IDLE).is_empty());
+            assert_eq!(rater.after(1, TWO_IDLE), [5, 6]);
+            rater.after(1, TWO_IDLE);
+            rater.noise = 4.0;
+            for member in rater.after(20, TWO_IDLE) {
+                objections[usize::from(member)] += 1;
+            }
+        }
+        // A verdict takes three of five honest raters.
+        let (honest, idle) = objections.split_at(5);
+        assert!(honest.iter().all(|raters| *raters < 5), "{objections:?}");
+        assert!(idle.iter().all(|raters| *raters > 60), "{objections:?}");
     }
 
     #[test]

@@ -42,12 +42,14 @@ fn an_export_has_the_classes_of_the_head_and_a_later_run_goes_on_from_it() {
         let files = folder_files(model_type, prefix);
         let (first, mut state) = probe(&files, SPEC).unwrap();
         assert!((loss(&first, &state) - 2f64.ln()).abs() < ROUNDING);
+        let zero = state.clone();
         step(&mut state, 0.2);
         let expected = loss(&first, &state);
         assert!((expected - 2f64.ln()).abs() > 0.01, "{model_type}: {expected}");
         for row in 0..dataset(ROWS).train.rows() as u32 {
-            // A row's loss is below ln 2 if its class wins. Training must see the same classes.
-            let trained = first.validation_loss(&state, &[row], 1, &mut Scratch::default());
+            // A row's loss is below that of guessing if its class wins. Training must see the same classes.
+            let [trained, guessed] = [&state, &zero]
+                .map(|state| first.validation_loss(state, &[row], 1, &mut Scratch::default()));
             let one = text_of_row(row as usize);
             let folder =
                 read(&exported_with(&files, first.head().classifier_at(&state), &state), "m");
@@ -55,7 +57,7 @@ fn an_export_has_the_classes_of_the_head_and_a_later_run_goes_on_from_it() {
             let found =
                 Trained { model: SPEC.into(), labels }.probabilities(&folder.unwrap(), vec![one]);
             let of_label = found.unwrap()[0][usize::from(dataset(ROWS).train.labels[row as usize])];
-            assert_eq!(trained < 2f64.ln(), of_label > 0.5, "{model_type}: row {row}");
+            assert_eq!(trained < guessed, of_label > 0.5, "{model_type}: row {row}");
         }
 
         let exported = exported_with(&files, first.head().classifier_at(&state), &state);
