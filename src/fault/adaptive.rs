@@ -24,8 +24,8 @@ const LOUD: f64 = 5.0;
 /// A turncoat earns trust in one of this number of parts of the run.
 const TURNCOAT_PARTS: u64 = 5;
 
-/// The rounds of a relapsing liar's turn: about as many as it takes to leave it out.
-const RELAPSE_ROUNDS: u64 = 32;
+/// The rounds of a relapsing liar's turn: of the lengths that were tried, this one costs most.
+const RELAPSE_ROUNDS: u64 = 50;
 
 impl Lie {
     /// Whether [`Lie::adapt`] makes this lie.
@@ -108,6 +108,6 @@ mod tests {
         assert_eq!(sent(FaultKind::Clique), [5.0; 4]);
         assert_eq!(sent(FaultKind::Frame), [4.0; 4]);
         assert_eq!(sent(FaultKind::Turncoat), [1.0, 1.0, 5.0, 5.0]);
-        assert_eq!(sent(FaultKind::Relapse), [5.0, 1.0, 1.0, 5.0]);
+        assert_eq!(sent(FaultKind::Relapse), [5.0, 5.0, 5.0, 1.0]);
     }
 }

@@ -59,7 +59,7 @@ pub enum FaultKind {
     Frame,
     /// The node copies an honest node for a fifth of the run, and then sends the values of `clique`.
     Turncoat,
-    /// The node sends the values of `clique` for 32 rounds, copies an honest node for as long, and begins again.
+    /// The node sends the values of `clique` for 50 rounds, copies an honest node for as long, and begins again.
     Relapse,
     /// The node sends `factor` · μ, and spends the rest of its length on a steady push towards false labels.
     Push,

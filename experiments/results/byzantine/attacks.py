@@ -51,7 +51,7 @@ def main() -> None:
     parser.add_argument("cases", nargs="+", choices=CASES)
     parser.add_argument("--attacks", nargs="+", default=ATTACKS.split())
     parser.add_argument("--files", nargs="+", default=[], help="attacks in Python, which are tried as well")
-    parser.add_argument("--seed", type=int, default=31, help="the first of the three seeds")
+    parser.add_argument("--seed", type=int, default=41, help="the first of the three seeds")
     args, flags = parser.parse_known_args()
     for case in args.cases:
         runs = study(args.program, case, args.attacks + args.files, range(args.seed, args.seed + 1), flags)

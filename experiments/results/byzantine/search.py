@@ -53,7 +53,7 @@ def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__, epilog="Other flags go to `rumormill study`.")
     parser.add_argument("program", type=os.path.abspath, help="the path of rumormill")
     parser.add_argument("case", choices=CASES)
-    parser.add_argument("--seed", type=int, default=31, help="the first of the three new seeds")
+    parser.add_argument("--seed", type=int, default=41, help="the first of the three new seeds")
     args, flags = parser.parse_known_args()
     with tempfile.TemporaryDirectory() as folder:
         families = candidates(Path(folder))
