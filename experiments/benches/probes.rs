@@ -15,8 +15,8 @@ use rumormill::data::{Dataset, Raw, Scaling, Values};
 use rumormill::model::direction::Basis;
 use rumormill::model::objective::{BatchedProbes, Objective, Scratch, TableModel};
 use rumormill::model::params::State;
+use rumormill::run::manifest::Width;
 use rumormill::spsa::probe::{self, Directions};
-use rumormill::spsa::width::Width;
 
 const MODELS: [&str; 8] =
     ["mlp:32", "mlp:33", "mlp:128", "mlp:128,64", "mlp:256,256", "softmax", "linear", "cnn"];

@@ -5,11 +5,11 @@
 //! (L(θ + ε·d) − L(θ − ε·d)) / 2ε      for one slot or two (Spall 1992), and for wide plain probes
 //! ```
 
-use super::width::Width;
 use crate::base::id::{Round, Slot};
 use crate::model::direction::{Basis, Direction, PAGE_SLOTS};
 use crate::model::objective::{Objective, PageProbes, Scratch};
 use crate::model::params::{End, State};
+use crate::run::manifest::Width;
 
 /// Maximum number of slots that are measured at both ends. With more, one loss at the state itself is cheaper.
 pub const TWO_SIDED_MAX: usize = 2;

@@ -4,15 +4,13 @@
 //! of 16 bits round it away, and so does a loss that moves in steps, such as an error rate. So the
 //! creator of a run widens the probes until they agree with those of twice their width.
 
-use serde::{Deserialize, Serialize};
-
 use super::probe::{self, Directions};
-use crate::base::float::pow2_f64;
 use crate::base::id::{NodeId, Round, Slot};
 use crate::base::sample::minibatch;
 use crate::model::direction::Basis;
 use crate::model::objective::{Objective, Scratch};
 use crate::model::params::State;
+use crate::run::manifest::Width;
 
 /// A width suffices if its probes have this cosine with those of the next one.
 const AGREEMENT_ENOUGH: f64 = 0.97;
@@ -24,42 +22,8 @@ const AGREEMENT_MIN: f64 = 0.4;
 const MINIBATCHES: u64 = 4;
 const SLOTS: u32 = 8;
 
-/// The binary logarithm of ε.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-pub struct Width(pub i8);
-
-impl Width {
-    /// With `2⁻¹¹`, the correlation of one-sided projected gradients with exact ones is at least 0.998. With
-    /// `2⁻⁸`, it is 0.97 (measured on MNIST, `mlp:32`).
-    pub const USUAL: Width = Width(-11);
-
-    /// The limits of a run's width.
-    pub const MIN: Width = Width(-20);
-    /// See [`Width::MIN`].
-    pub const MAX: Width = Width(4);
-
-    /// The widest probes that are tried.
-    const TRIED_MAX: Width = Width(0);
-
-    /// The nearest power of two. `None` if that is beyond the limits.
-    pub fn nearest(epsilon: f64) -> Option<Width> {
-        let log2 = epsilon.log2().round();
-        (f64::from(Width::MIN.0)..=f64::from(Width::MAX.0))
-            .contains(&log2)
-            .then_some(Width(log2 as i8))
-    }
-
-    /// ε.
-    pub fn epsilon(self) -> f64 {
-        pow2_f64(self.0.into())
-    }
-}
-
-impl Default for Width {
-    fn default() -> Width {
-        Width::USUAL
-    }
-}
+/// The widest probes that are tried.
+const TRIED_MAX: Width = Width(0);
 
 /// Probes of a base model on a few minibatches.
 pub struct Trials<'a> {
@@ -84,7 +48,7 @@ impl Trials<'_> {
         let mut scratch = Scratch::default();
         let mut narrow = self.slopes(Width::USUAL, &mut scratch);
         let mut best = (AGREEMENT_MIN, None);
-        for width in (Width::USUAL.0..Width::TRIED_MAX.0).map(Width) {
+        for width in (Width::USUAL.0..TRIED_MAX.0).map(Width) {
             let wide = self.slopes(Width(width.0 + 1), &mut scratch);
             let agreement = cosine(&narrow, &wide);
             if agreement >= AGREEMENT_ENOUGH {

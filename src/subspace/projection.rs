@@ -4,8 +4,8 @@ use crate::base::id::Slot;
 use crate::model::direction::PAGE_SLOTS;
 use crate::model::objective::{Objective, Scratch};
 use crate::model::params::State;
+use crate::run::manifest::Width;
 use crate::spsa::probe::{self, Directions};
-use crate::spsa::width::Width;
 use crate::subspace::projected_gradient::Gradient;
 use crate::subspace::second_moment::SecondMoment;
 

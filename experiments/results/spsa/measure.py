@@ -41,6 +41,7 @@ SEPARATE = {
     "mnist-nodes": (f"{MNIST} --seconds 60", 0, False),
     "digits-slow": ("--method spsa --lab", 2, True),
     "digits-slow-timed": ("--method spsa --lab --seconds 105", 2, True),
+    "digits-slow-short": ("--method spsa --lab --seconds 42", 2, True),
 }
 
 COLUMNS = "case seed accuracy rounds seconds cpu_s probes bytes_per_probe memory_mb sent_mb said_s said_memory_mb said_sent_mb"

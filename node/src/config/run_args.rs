@@ -7,8 +7,7 @@ use rumormill::aggregation::Rule;
 use rumormill::data::Dataset;
 use rumormill::data::shard::Shards;
 use rumormill::model::objective::{ModelSpec, language};
-use rumormill::run::manifest::MethodKind;
-use rumormill::spsa::width::Width;
+use rumormill::run::manifest::{MethodKind, Width};
 use rumormill::subspace::learning_rate::{LocalStepsChoice, StepChoice};
 
 use crate::config::given::Given;

@@ -3,9 +3,9 @@
 use anyhow::Result;
 use rumormill::base::id::RunId;
 use rumormill::model::direction::Basis;
-use rumormill::run::manifest::{Manifest, Spsa};
+use rumormill::run::manifest::{Manifest, Spsa, Width};
 use rumormill::spsa::size::{self, RoundPlan};
-use rumormill::spsa::width::{Trials, Width};
+use rumormill::spsa::width::Trials;
 
 use crate::config::busy::busy;
 use crate::config::prepared::Prepared;

@@ -5,7 +5,7 @@ use serde::{Deserialize, Serialize};
 use super::check::{check_ranges, require};
 use super::{Manifest, ManifestError, MethodKind};
 use crate::aggregation::Rule;
-use crate::spsa::width::Width;
+use crate::base::float::pow2_f64;
 
 /// The probes of the first rounds. The sizes of later ones follow the members' speed and links.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -17,9 +17,43 @@ pub struct Spsa {
     pub rows: u32,
     /// Whether all rounds keep this size.
     pub fixed: bool,
-    /// The width of probes, as a binary logarithm.
+    /// The width of probes.
     #[serde(default)]
     pub width: Width,
+}
+
+/// The width ε of probes, as a binary logarithm.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct Width(pub i8);
+
+impl Width {
+    /// With `2⁻¹¹`, the correlation of one-sided projected gradients with exact ones is at least 0.998. With
+    /// `2⁻⁸`, it is 0.97 (measured on MNIST, `mlp:32`).
+    pub const USUAL: Width = Width(-11);
+
+    /// The narrowest probes of a run.
+    pub const MIN: Width = Width(-20);
+    /// The widest ones.
+    pub const MAX: Width = Width(4);
+
+    /// The nearest power of two. `None` if that is beyond the limits.
+    pub fn nearest(epsilon: f64) -> Option<Width> {
+        let log2 = epsilon.log2().round();
+        (f64::from(Width::MIN.0)..=f64::from(Width::MAX.0))
+            .contains(&log2)
+            .then_some(Width(log2 as i8))
+    }
+
+    /// ε.
+    pub fn epsilon(self) -> f64 {
+        pow2_f64(self.0.into())
+    }
+}
+
+impl Default for Width {
+    fn default() -> Width {
+        Width::USUAL
+    }
 }
 
 impl Manifest {
