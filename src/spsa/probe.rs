@@ -77,7 +77,7 @@ pub fn one_by_one(
     rows: &[u32],
     scratch: &mut Scratch,
 ) -> Vec<f64> {
-    // On one side alone, the loss's curvature would outweigh the slope of a wide probe.
+    // On one side alone, the loss's curvature would outweigh the gradient in a wide probe.
     if along.slots.len() <= TWO_SIDED_MAX || width > Width::USUAL {
         return two_sided(objective, state, along, width, rows, scratch);
     }

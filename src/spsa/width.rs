@@ -1,6 +1,6 @@
 //! The width ε of probes.
 //!
-//! A narrow probe measures the slope best, but only if the loss can show so small a change. Weights
+//! A narrow probe measures the gradient best, but only if the loss can show so small a change. Weights
 //! of 16 bits round it away, and so does a loss that moves in steps, such as an error rate. So the
 //! creator of a run widens the probes until they agree with those of twice their width.
 
@@ -46,10 +46,10 @@ impl Trials<'_> {
     /// probes measure nothing at any width.
     pub fn width(&self) -> Option<Width> {
         let mut scratch = Scratch::default();
-        let mut narrow = self.slopes(Width::USUAL, &mut scratch);
+        let mut narrow = self.grads(Width::USUAL, &mut scratch);
         let mut best = (AGREEMENT_MIN, None);
         for width in (Width::USUAL.0..TRIED_MAX.0).map(Width) {
-            let wide = self.slopes(Width(width.0 + 1), &mut scratch);
+            let wide = self.grads(Width(width.0 + 1), &mut scratch);
             let agreement = cosine(&narrow, &wide);
             if agreement >= AGREEMENT_ENOUGH {
                 return Some(width);
@@ -63,18 +63,18 @@ impl Trials<'_> {
     }
 
     /// Whether any probe of this width changes the loss.
-    pub fn has_slopes(&self, width: Width) -> bool {
-        self.slopes(width, &mut Scratch::default()).iter().any(|slope| slope.is_normal())
+    pub fn changes_loss(&self, width: Width) -> bool {
+        self.grads(width, &mut Scratch::default()).iter().any(|grad| grad.is_normal())
     }
 
-    fn slopes(&self, width: Width, scratch: &mut Scratch) -> Vec<f64> {
+    fn grads(&self, width: Width, scratch: &mut Scratch) -> Vec<f64> {
         let slots = Vec::from_iter((0..SLOTS.min(self.slots)).map(Slot));
         let mut rows = vec![0; self.rows as usize];
-        let mut slopes = Vec::new();
+        let mut grads = Vec::new();
         for round in (0..MINIBATCHES).map(Round) {
             minibatch(&self.basis.draws, &NodeId([0; 32]), round, self.population, &mut rows);
             let along = Directions { basis: &self.basis, round, slots: &slots };
-            slopes.extend(probe::two_sided(
+            grads.extend(probe::two_sided(
                 self.objective,
                 self.state,
                 along,
@@ -83,13 +83,15 @@ impl Trials<'_> {
                 scratch,
             ));
         }
-        slopes
+        grads
     }
 }
 
 /// The cosine over the pairs that are finite. It is NaN if one side has only zeros.
 fn cosine(first: &[f64], second: &[f64]) -> f64 {
-    let (mut product, mut first_square, mut second_square) = (0.0, 0.0, 0.0);
+    let mut product = 0.0;
+    let mut first_square = 0.0;
+    let mut second_square = 0.0;
     for (a, b) in first.iter().zip(second).filter(|(a, b)| a.is_finite() && b.is_finite()) {
         product += a * b;
         first_square += a * a;
@@ -204,7 +206,7 @@ mod tests {
                     if call % 16 == 0 { f64::NAN } else { squares(weights.iter().copied()) }
                 },
             );
-        assert_eq!(faulty.iter().filter(|slope| slope.is_nan()).count(), 2);
+        assert_eq!(faulty.iter().filter(|grad| grad.is_nan()).count(), 2);
         assert!(cosine(&sound, &faulty) > 0.95);
     }
 }

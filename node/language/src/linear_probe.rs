@@ -29,7 +29,7 @@ use super::load::LanguageError;
 use super::objective::LanguageModel;
 use crate::spec::LanguageSpec;
 
-/// The number of training rows whose hidden states give the standardization.
+/// The number of training rows from which the standardization is measured.
 const SAMPLE_ROWS: usize = 128;
 
 /// The head's weight decay. A few thousand rows cannot determine all its weights.
@@ -38,7 +38,7 @@ const L2: f64 = 0.01;
 /// The most rows that are computed at a time. Then other nodes of the process get their turn.
 const TURN_ROWS: usize = 64;
 
-/// A model whose weights stay as they were read.
+/// A frozen language model, with its cache of hidden states.
 struct Frozen {
     model: LanguageModel,
     state: State,
@@ -198,7 +198,9 @@ impl Objective for LinearProbe {
             self.head.classifier_at(state).expect("a state of this head");
         let labels = if split == Split::Train { &self.labels } else { &self.held_out_labels };
         let mut confusion = Confusion::default();
-        let (mut loss, mut right, mut count) = (0.0, 0, 0);
+        let mut loss = 0.0;
+        let mut right = 0;
+        let mut count = 0;
         let pieces = self.frozen.model.pieces(split);
         for rows in parts(pieces.len(), scratch.hurry.clone()).map(|piece| &pieces[piece]) {
             for (row, hidden) in rows.iter().zip(self.frozen.states(split, rows)) {

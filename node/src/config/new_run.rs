@@ -43,8 +43,8 @@ const START_AND_END_S: f64 = 0.3;
 /// The work that is under way when the time is up takes as long as this number of gradients. Measured with `cnn` and MiniLM.
 const LAST_GRADIENTS: f64 = 4.0;
 
-/// The first learning rate of a linear probe. Its features are standardized, so it needs no trials, each of which would cost
-/// forward passes. On SST-2 and TREC, rates from 0.1 to 0.4 end alike.
+/// The first learning rate of a linear probe. Its features are standardized, so it needs no trials.
+/// In a simulation on the hidden states of SST-2 and TREC, rates from 0.1 to 0.4 ended alike.
 const LINEAR_PROBE_STEP: f64 = 0.15;
 
 /// A single timing that is shorter than this, in seconds, is too noisy for an announcement.

@@ -56,7 +56,7 @@ fn tried_width(run: &Prepared, rows: u32, given: Option<Width>) -> Result<Width>
         rows,
     };
     let width = busy("trying widths of probes", || match given {
-        Some(width) => trials.has_slopes(width).then_some(width),
+        Some(width) => trials.changes_loss(width).then_some(width),
         None => trials.width(),
     });
     run.works()?;

@@ -7,7 +7,8 @@
 //! language:chat;lora=8;tokens=512
 //! ```
 //!
-//! A template's further lines follow it as `line=…`. Settings with default values are left out. Each node knows itself where its weights are. The manifest's base hash
+//! A template's further lines follow it as `line=…`.
+//! Settings with default values are left out. Each node knows itself where its weights are. The manifest's base hash
 //! ensures that all nodes have the same weights.
 
 use std::fmt;
