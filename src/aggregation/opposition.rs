@@ -43,9 +43,11 @@ const TOTAL_CEILING: f64 = 0.5;
 /// outlast the noise of the rounds near the optimum.
 const DECAY: f64 = 0.995;
 
-/// Liars can keep the others from agreeing at all. So the part of a score that lies more than this
-/// below zero, and below the usual score, always counts with this weight.
-const PLAIN_MARGIN: f64 = 0.2;
+/// Liars can keep the others from agreeing at all. So the part of a score that lies far below zero,
+/// and below the usual score, always counts with this weight. Its margin allows for unlike rows, and
+/// for the noise of a score among few members.
+const PLAIN_MARGIN: f64 = 0.1;
+const PLAIN_NOISE: f64 = 0.1;
 const PLAIN_WEIGHT: f64 = 0.3;
 
 /// Momentum, and averaging with the neighbors that most members accept.
@@ -59,10 +61,11 @@ impl Opposition {
         sorted.sort_by(|a, b| b.total_cmp(a));
         let agreement = sorted.get(faulty).map_or(0.0, |score| score.max(0.0));
         // A score is exactly zero if its member is away.
-        let usual =
-            upper_median(scores.iter().copied().filter(|score| *score != 0.0)).unwrap_or(0.0);
+        let present = || scores.iter().copied().filter(|score| *score != 0.0);
+        let usual = upper_median(present()).unwrap_or(0.0);
+        let margin = PLAIN_MARGIN + PLAIN_NOISE * median_variance(present().count()).sqrt();
         for (total, &score) in reputation.totals_mut(scores.len()).zip(scores) {
-            let plain = (score - usual.min(0.0) + PLAIN_MARGIN).min(0.0);
+            let plain = (score - usual.min(0.0) + margin).min(0.0);
             let sum = total.max(DECAY * *total) + agreement * score + PLAIN_WEIGHT * plain;
             *total = sum.clamp(TOTAL_FLOOR, TOTAL_CEILING);
         }
@@ -99,7 +102,7 @@ impl Aggregator for Opposition {
             let rounds = momenta.rounds_of(member).min(momenta.rounds_of(neighbor));
             let slots = window.slots[member * window.origins + neighbor];
             let of_pair = MINIBATCH_DEVIATION * MINIBATCH_DEVIATION / rounds + 1.0 / slots;
-            let chance = (of_pair * (FEW_OTHERS / (members.len() - 1) as f64).min(1.0)).sqrt();
+            let chance = (of_pair * median_variance(members.len())).sqrt();
             if trust[member] < -chance {
                 opposed.push(member);
             }
@@ -118,6 +121,11 @@ impl Aggregator for Opposition {
         }
         Choice { weights, trust }
     }
+}
+
+/// The variance of a score in a run with this number of `members`, as a share of one cosine's.
+fn median_variance(members: usize) -> f64 {
+    (FEW_OTHERS / members.saturating_sub(1) as f64).min(1.0)
 }
 
 /// The members whose `totals` are too low, from the lowest on.
@@ -197,6 +205,20 @@ mod tests {
         let lie = ([-0.05, -0.05, -0.05, -0.5], 10);
         assert_eq!(remembered(&[lie, ([0.0; 4], 100)]), [3]);
         assert!(remembered(&[lie, ([0.1; 4], 30)]).is_empty());
+    }
+
+    #[test]
+    fn a_smaller_lie_is_plain_among_many_members() {
+        let left_out = |members: usize| {
+            let mut reputation = Reputation::default();
+            let mut scores = vec![-0.05; members];
+            scores[0] = -0.22;
+            for _ in 0..20 {
+                Opposition::remember(&mut reputation, &scores, members / 4);
+            }
+            long_opposed(&Vec::from_iter(0..members), &reputation.totals())
+        };
+        assert_eq!((left_out(10), left_out(40)), (vec![], vec![0]));
     }
 
     #[test]

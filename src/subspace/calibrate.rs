@@ -195,6 +195,12 @@ impl<'a> RangeTest<'a> {
         RangeTest { rows: vec![0; rows as usize], ..self }
     }
 
+    /// The same member with at most this number of probes per trial.
+    pub fn with_probes(mut self, probes: usize) -> RangeTest<'a> {
+        self.assignment.truncate(probes);
+        self
+    }
+
     /// Number of rows that a trial measures. It may be more than a minibatch.
     pub fn rows(&self) -> usize {
         self.rows.len()

@@ -10,7 +10,7 @@ use rumormill_data::{Dataset, Features, Table};
 use rumormill_model::objective::Split;
 
 /// Maximum size of the kept hidden states, in bytes. States that do not fit are computed again.
-const CACHE_LEN_MAX: usize = 3 << 29;
+pub(super) const CACHE_LEN_MAX: usize = 3 << 29;
 
 /// The texts of a table as tokens.
 #[derive(Clone, Default)]

@@ -8,6 +8,7 @@ use thiserror::Error;
 
 use super::config::{Config, Kind};
 use super::folder::{Folder, FolderError, LABELS};
+use super::kernel::dot;
 use super::load::{exported_name, is_classifier};
 use super::model::ADAPTER_SCALE;
 use super::recipe::Recipe;
@@ -41,19 +42,50 @@ pub struct Classifier {
     pub answers: Vec<u32>,
 }
 
-impl Classifier {
-    /// The files with which transformers computes the same classes, with their names: `config.json`, made from that of
+/// What is added to the rows of a decoder's output matrix for some tokens.
+#[derive(Clone)]
+pub struct TokenRows {
+    /// The tokens.
+    pub tokens: Vec<u32>,
+    /// A row for each of them.
+    pub changes: Vec<f32>,
+}
+
+/// A trained head, which is no tensor of the model's folder.
+#[derive(Clone)]
+pub enum NewHead {
+    /// It finds a text's class.
+    Classes(Classifier),
+    /// It changes the logits of next tokens.
+    Tokens(TokenRows),
+}
+
+impl NewHead {
+    /// What it computes from a hidden state: a logit for each class, or a change for each token.
+    pub(super) fn logits(&self, hidden: &[f32]) -> Vec<f32> {
+        let (weight, bias) = match self {
+            NewHead::Classes(Classifier { weight, bias, .. }) => (weight, &bias[..]),
+            NewHead::Tokens(TokenRows { changes, .. }) => (changes, &[][..]),
+        };
+        let rows = weight.chunks(hidden.len()).zip(bias.iter().chain(std::iter::repeat(&0.0)));
+        rows.map(|(row, bias)| dot(row, hidden) + bias).collect()
+    }
+
+    /// The files with which transformers computes the same, with their names: `config.json`, made from that of
     /// the model's folder, and an encoder's Python module.
     ///
     /// # Errors
     /// If `config` is no JSON object.
     pub fn files(&self, folder: &Folder, config: &[u8]) -> io::Result<Vec<(&'static str, String)>> {
         let mut config: serde_json::Map<String, Value> = serde_json::from_slice(config)?;
-        if folder.config.is_decoder() {
-            config.insert("tie_word_embeddings".into(), json!(false));
-            return Ok(vec![("config.json", format!("{:#}\n", Value::Object(config)))]);
-        }
-        let numbered = || self.labels.iter().enumerate();
+        let labels = match self {
+            NewHead::Classes(classifier) if !folder.config.is_decoder() => &classifier.labels,
+            _ => {
+                config.insert("tie_word_embeddings".into(), json!(false));
+                return Ok(vec![("config.json", format!("{:#}\n", Value::Object(config)))]);
+            }
+        };
+        let numbered = || labels.iter().enumerate();
         let names = numbered().map(|(class, label)| (class.to_string(), json!(label))).collect();
         let numbers = numbered().map(|(class, label)| (label.clone(), json!(class))).collect();
         config.insert("id2label".into(), Value::Object(names));
@@ -80,19 +112,22 @@ impl Classifier {
         ])
     }
 
-    /// A decoder's output matrix, in which the labels' words have this head. Their mean row is added,
-    /// so that they stay about as likely among all words.
+    /// A decoder's output matrix with this head. The labels' words also get their mean row, so that
+    /// they stay about as likely among all words.
     fn output_matrix(&self, folder: &Folder) -> Result<Tuned, FolderError> {
         let Config { vocabulary, hidden, .. } = folder.config;
         let name = format!("{}.weight", Recipe::new(&folder.config).output.unwrap_or_default());
         let shape = vec![vocabulary, hidden];
-        let mut matrix = Vec::new();
+        let mut matrix = Vec::with_capacity(vocabulary * hidden);
         folder.values(&folder.stored_name(&name).unwrap_or(name), &shape, &mut matrix)?;
+        let (NewHead::Classes(Classifier { answers: tokens, weight: changes, .. })
+        | NewHead::Tokens(TokenRows { tokens, changes })) = self;
         for feature in 0..hidden {
-            let places = self.answers.iter().map(|answer| *answer as usize * hidden + feature);
-            let mean = places.clone().map(|at| matrix[at]).sum::<f32>() / self.answers.len() as f32;
-            for (at, weight) in places.zip(self.weight[feature..].iter().step_by(hidden)) {
-                matrix[at] = mean + weight;
+            let places = tokens.iter().map(|token| *token as usize * hidden + feature);
+            let mean = places.clone().map(|at| matrix[at]).sum::<f32>() / tokens.len() as f32;
+            for (at, change) in places.zip(changes[feature..].iter().step_by(hidden)) {
+                let is_label = matches!(self, NewHead::Classes(_));
+                matrix[at] = change + if is_label { mean } else { matrix[at] };
             }
         }
         Ok(Tuned { dtype: Dtype::F32, shape, values: TensorValues::Computed(matrix) })
@@ -117,14 +152,14 @@ enum TensorValues {
 }
 
 /// Writes the whole model as one safetensors file. The folder's tensors keep their names, and the state's tensors
-/// replace the old ones. Adapters are merged into their matrices. A classifier replaces that of the folder.
+/// replace the old ones. Adapters are merged into their matrices. A new `head` replaces that of the folder.
 /// Tensors of the folder and of the state are copied piece by piece, so they are never whole in memory.
 ///
 /// # Errors
 /// If the state does not belong to this folder's model, or the system cannot read or write.
 pub fn export(
     folder: &Folder,
-    classifier: Option<&Classifier>,
+    head: Option<&NewHead>,
     state: &State,
     out: &mut impl Write,
 ) -> Result<(), ExportError> {
@@ -145,11 +180,14 @@ pub fn export(
     }
     // Python's libraries require the file's format.
     let mut about = BTreeMap::from([("format".to_owned(), "pt".to_owned())]);
-    if let Some(classifier @ Classifier { weight, bias, labels, .. }) = classifier {
+    if let Some(head) = head {
         all.retain(|name, _| !is_classifier(name));
         if folder.config.is_decoder() {
-            all.insert("lm_head.weight".into(), classifier.output_matrix(folder)?);
-        } else {
+            all.insert("lm_head.weight".into(), head.output_matrix(folder)?);
+        }
+    }
+    if let Some(NewHead::Classes(Classifier { weight, bias, labels, .. })) = head {
+        if !folder.config.is_decoder() {
             let width = folder.config.hidden;
             for (part, shape, values) in
                 [("weight", vec![bias.len(), width], weight), ("bias", vec![bias.len()], bias)]

@@ -87,7 +87,7 @@ pub use self::{
     config::Config,
     config::SUPPORTED,
     conversation::{Conversations, plain_template},
-    export::{Classifier, ExportError, export, export_files},
+    export::{Classifier, ExportError, NewHead, TokenRows, export, export_files},
     folder::{Folder, FolderError},
     generate::{Completion, Ending, Generator, Piece, Sampling},
     linear_probe::{LinearProbe, StandardizedHead},

@@ -1,92 +1,108 @@
 //! Linear probing: a new linear head on the last hidden state of a frozen model.
 //!
 //! The model runs once per row, and its result is kept. The head is a softmax model of these
-//! features, so thousands of probes of SPSA cost less than one forward pass.
+//! features, so thousands of probes of SPSA cost less than one forward pass. It predicts
+//! [`classes`], or it changes the logits of the most frequent next [`tokens`].
 //!
 //! Hidden states have a large mean and very unequal scales, so they are standardized. The creator
 //! of a run measures their means and deviations, and they travel in its [`LanguageSpec`].
 
+mod classes;
+mod frozen;
 mod standardized;
+mod tokens;
 
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
 use ndarray::Array2;
-use rumormill_base::progress;
 use rumormill_data::{Dataset, Features, Table};
 use rumormill_model::math::Math;
 use rumormill_model::objective::device::Device;
 use rumormill_model::objective::{
-    BatchedProbes, Confusion, Evaluation, Objective, PageProbes, Scratch, Split, Standardization,
+    BatchedProbes, Confusion, Evaluation, LinearHead, Objective, PageProbes, Scratch, Split,
     TableModel, parts,
 };
 use rumormill_model::params::{End, State, TensorSpec};
 
+use self::classes::Classes;
+use self::frozen::Frozen;
 pub use self::standardized::StandardizedHead;
-use super::export::Classifier;
+use self::tokens::NextTokens;
+use super::export::NewHead;
 use super::folder::Folder;
-use super::kernel::{self, dot};
 use super::load::LanguageError;
 use super::objective::LanguageModel;
 use crate::spec::LanguageSpec;
 
-/// The number of training rows from which the standardization is measured.
-const SAMPLE_ROWS: usize = 128;
+/// What a head predicts from the kept results of a frozen model.
+trait Goal: Send + Sync {
+    /// The head's weight decay.
+    fn l2(&self) -> f64;
 
-/// The head's weight decay. A few thousand rows cannot determine all its weights.
-const L2: f64 = 0.01;
+    /// Adds what the head learns from a training row.
+    fn add_examples(&self, row: u32, kept: &[f32], head: &StandardizedHead, to: &mut Examples);
 
-/// The most rows that are computed at a time. Then other nodes of the process get their turn.
-const TURN_ROWS: usize = 64;
+    /// Adds the predictions that an exported `head` makes for a row.
+    fn evaluate(&self, head: &NewHead, split: Split, row: u32, kept: &[f32], sums: &mut Sums);
 
-/// A frozen language model, with its cache of hidden states.
-struct Frozen {
-    model: LanguageModel,
-    state: State,
-    /// The nodes of a process take turns, so that none computes a row that another one is computing.
-    scratch: Mutex<Scratch>,
+    /// The same goal with class `c` called `C − 1 − c` in training.
+    fn with_flipped_labels(&self) -> Arc<dyn Goal>;
 }
 
-impl Frozen {
-    /// The last hidden states of these rows.
-    fn states(&self, split: Split, rows: &[u32]) -> Vec<Box<[f32]>> {
-        let of_turn = |rows: &[u32]| {
-            self.model.kept_states(split, rows).unwrap_or_else(|| {
-                // A poisoned lock breaks no invariant.
-                let mut scratch = self.scratch.lock().unwrap_or_else(PoisonError::into_inner);
-                self.model.last_states(&self.state, split, rows, &mut scratch)
-            })
-        };
-        rows.chunks(TURN_ROWS).flat_map(of_turn).collect()
-    }
+/// The rows of a softmax model.
+#[derive(Default)]
+struct Examples {
+    features: Vec<f32>,
+    labels: Vec<u16>,
+    /// What is added to the logits of each example. A classifier adds nothing.
+    offsets: Vec<f32>,
+    /// The part of the summed losses that no head can change.
+    fixed_loss: f64,
+}
 
-    fn standardization(&self, rows: usize) -> Option<Standardization> {
-        let count = rows.min(SAMPLE_ROWS);
-        let sample = Vec::from_iter((0..count).map(|index| (index * rows / count) as u32));
-        let turns = progress::through("the rows", sample.chunks(TURN_ROWS));
-        Standardization::of(&Vec::from_iter(turns.flat_map(|rows| self.states(Split::Train, rows))))
+/// Sums over predictions.
+#[derive(Default)]
+struct Sums {
+    loss: f64,
+    right: usize,
+    predictions: usize,
+    confusion: Confusion,
+}
+
+impl Sums {
+    fn add(&mut self, loss: f64, is_right: bool) {
+        self.loss += loss;
+        self.right += usize::from(is_right);
+        self.predictions += 1;
     }
+}
+
+/// The head as a model of a minibatch's examples.
+struct OnBatch {
+    softmax: TableModel,
+    /// The numbers of all examples.
+    rows: Vec<u32>,
+    /// What the mean loss has beyond that of the softmax model.
+    fixed_loss: f64,
 }
 
 /// A linear head on a frozen language model, as an objective.
 #[derive(Clone)]
 pub struct LinearProbe {
     frozen: Arc<Frozen>,
+    goal: Arc<dyn Goal>,
     head: StandardizedHead,
-    /// The classes, without any rows.
+    /// The head's inputs and classes, without any rows.
     outline: Dataset,
-    labels: Vec<u16>,
-    held_out_labels: Vec<u16>,
-    /// The head that the folder has from an earlier run.
-    earlier: Option<Classifier>,
-    /// The head as a model without rows.
-    softmax: TableModel,
+    /// The parameters of the head that the folder has from an earlier run.
+    earlier: Option<Vec<f32>>,
 }
 
 impl LinearProbe {
-    /// Joins a model with labeled texts. If `spec` has no standardization yet, it is measured.
+    /// Joins a model with texts. If `spec` has no measured head yet, it is measured.
     ///
     /// # Errors
-    /// As for [`LanguageModel::on`], or if the standardization does not fit the model.
+    /// As for [`LanguageModel::on`], or if the run's head does not fit the model.
     pub fn new(
         device: Device,
         folder: &Folder,
@@ -94,31 +110,37 @@ impl LinearProbe {
         dataset: &Dataset,
     ) -> Result<LinearProbe, LanguageError> {
         let (model, state) = LanguageModel::frozen(device, folder, spec, dataset)?;
-        let is_continued = folder.labels.as_ref() == Some(&dataset.class_names);
+        let is_continued =
+            !spec.task.predicts() && folder.labels.as_ref() == Some(&dataset.class_names);
         let earlier = is_continued.then(|| model.head_at(&state));
-        let frozen = Frozen { model, state, scratch: Mutex::default() };
-        let width = folder.config.hidden;
-        let standardization = match &spec.linear_probe {
-            Some(given) if given.features().len() > 0 => given.clone(),
-            _ => frozen.standardization(dataset.train.rows()).ok_or_else(|| {
-                let path = folder.path.display();
-                LanguageError::Task(format!(
-                    "{path} gives hidden states that are not finite; check its weights"
-                ))
-            })?,
+        let given = spec.linear_probe.clone().filter(LinearHead::is_measured);
+        let tokens = given.as_ref().map_or_else(|| model.frequent_tokens(), |it| it.tokens.clone());
+        let frozen = Frozen::new(model, state, tokens);
+        let measured = given.or_else(|| frozen.measured_head()).ok_or_else(|| {
+            let path = folder.path.display();
+            LanguageError::Task(format!(
+                "{path} gives hidden states that are not finite; check its weights"
+            ))
+        })?;
+        let goal: Arc<dyn Goal> = match spec.task.predicts() {
+            true => Arc::new(NextTokens::new(folder.config.hidden, &measured)),
+            false => Arc::new(Classes::new(dataset)),
         };
-        let no_rows = || table(width, Vec::new(), Vec::new());
-        let outline =
-            Dataset { features: width, train: no_rows(), test: no_rows(), ..dataset.first_rows() };
-        Ok(LinearProbe {
-            frozen: Arc::new(frozen),
-            head: StandardizedHead::new(folder, spec, dataset, standardization)?,
-            softmax: softmax(outline.clone()),
-            outline,
-            labels: dataset.train.labels.clone(),
-            held_out_labels: dataset.test.labels.clone(),
-            earlier,
-        })
+        let head = StandardizedHead::new(folder, spec, dataset, measured)?;
+        let (features, classes) = (folder.config.hidden, head.classes());
+        let no_rows = || table(features, Vec::new(), Vec::new());
+        let mut outline = Dataset {
+            features,
+            classes,
+            train: no_rows(),
+            test: no_rows(),
+            ..dataset.first_rows()
+        };
+        if spec.task.predicts() {
+            outline.logit_offsets.clear();
+        }
+        let earlier = earlier.map(|earlier| head.parameters_of(&earlier));
+        Ok(LinearProbe { frozen: Arc::new(frozen), goal, head, outline, earlier })
     }
 
     /// What its parameters mean.
@@ -126,23 +148,55 @@ impl LinearProbe {
         &self.head
     }
 
-    /// The head as a model whose training rows are those of a minibatch, and the numbers of these rows.
-    fn head_on(&self, batch: &[u32]) -> (TableModel, Vec<u32>) {
-        let states = self.frozen.states(Split::Train, batch);
-        let values = states.iter().flat_map(|hidden| self.head.features(hidden)).collect();
-        let labels = batch.iter().map(|row| self.labels[*row as usize]).collect();
-        let train = table(self.outline.features, values, labels);
-        (softmax(Dataset { train, ..self.outline.clone() }), (0..batch.len() as u32).collect())
+    fn softmax(&self, train: Table) -> TableModel {
+        let dataset = Arc::new(Dataset { train, ..self.outline.clone() });
+        TableModel::mlp(dataset, &[], self.goal.l2()).with_math(Math::Portable)
+    }
+
+    fn on(&self, batch: &[u32]) -> OnBatch {
+        let mut examples = Examples::default();
+        for (row, kept) in batch.iter().zip(self.frozen.results(Split::Train, batch)) {
+            self.goal.add_examples(*row, &kept, &self.head, &mut examples);
+        }
+        let Examples { features, labels, offsets, fixed_loss } = examples;
+        let count = labels.len();
+        let softmax = self.softmax(table(self.outline.features, features, labels));
+        OnBatch {
+            softmax: softmax.with_row_offsets(offsets),
+            rows: (0..count as u32).collect(),
+            fixed_loss: fixed_loss / count as f64,
+        }
+    }
+
+    /// The quality of the head's export on some pieces of a split.
+    fn evaluate<'a>(
+        &self,
+        state: &State,
+        split: Split,
+        pieces: impl Iterator<Item = &'a [u32]>,
+    ) -> Evaluation {
+        let head = self.head.exported(state).expect("a state of this head");
+        let mut sums = Sums::default();
+        let mut count = 0;
+        for rows in pieces {
+            count += rows.len();
+            for (row, kept) in rows.iter().zip(self.frozen.results(split, rows)) {
+                self.goal.evaluate(&head, split, *row, &kept, &mut sums);
+            }
+        }
+        let Sums { loss, right, predictions, confusion } = sums;
+        let mean = |sum: f64| sum / predictions as f64;
+        Evaluation { loss: mean(loss), accuracy: mean(right as f64), count, confusion }
+    }
+
+    fn dim(&self) -> usize {
+        (self.outline.features + 1) * self.outline.classes
     }
 }
 
 fn table(width: usize, values: Vec<f32>, labels: Vec<u16>) -> Table {
     let values = Array2::from_shape_vec((labels.len(), width), values).expect("a state per label");
     Table { features: Features::F32(values), labels, targets: Vec::new() }
-}
-
-fn softmax(dataset: Dataset) -> TableModel {
-    TableModel::mlp(Arc::new(dataset), &[], L2).with_math(Math::Portable)
 }
 
 impl Objective for LinearProbe {
@@ -154,12 +208,9 @@ impl Objective for LinearProbe {
         ]
     }
 
-    /// Zeros, or the head of an earlier run. Starting from a decoder's own words ends no better.
+    /// Zeros, or the classifier of an earlier run. Starting from a decoder's own words ends no better.
     fn base(&self, _seed: u64) -> Vec<f32> {
-        match &self.earlier {
-            Some(earlier) => self.head.parameters_of(earlier),
-            None => vec![0.0; self.softmax.dim()],
-        }
+        self.earlier.clone().unwrap_or_else(|| vec![0.0; self.dim()])
     }
 
     fn losses(
@@ -169,8 +220,9 @@ impl Objective for LinearProbe {
         batch: &[u32],
         scratch: &mut Scratch,
     ) -> Vec<f64> {
-        let (head, rows) = self.head_on(batch);
-        head.losses(state, ends, &rows, scratch)
+        let OnBatch { softmax, rows, fixed_loss } = self.on(batch);
+        let losses = softmax.losses(state, ends, &rows, scratch);
+        losses.into_iter().map(|loss| loss + fixed_loss).collect()
     }
 
     fn batched_probes(&self) -> Option<&dyn BatchedProbes> {
@@ -178,10 +230,11 @@ impl Objective for LinearProbe {
     }
 
     fn grads(&self, state: &State, batch: &[u32], out: &mut [f32], scratch: &mut Scratch) -> f64 {
-        let (head, rows) = self.head_on(batch);
-        head.grads(state, &rows, out, scratch)
+        let OnBatch { softmax, rows, fixed_loss } = self.on(batch);
+        softmax.grads(state, &rows, out, scratch) + fixed_loss
     }
 
+    /// A classifier has that of its softmax model. Next tokens have their cross entropy.
     fn validation_loss(
         &self,
         state: &State,
@@ -189,73 +242,61 @@ impl Objective for LinearProbe {
         batch: usize,
         scratch: &mut Scratch,
     ) -> f64 {
-        let (head, rows) = self.head_on(rows);
-        head.validation_loss(state, &rows, batch, scratch)
+        if self.head.predicts_tokens() {
+            return self.evaluate(state, Split::Train, rows.chunks(batch)).loss;
+        }
+        let OnBatch { softmax, rows, .. } = self.on(rows);
+        softmax.validation_loss(state, &rows, batch, scratch)
     }
 
     fn quality(&self, state: &State, split: Split, scratch: &mut Scratch) -> Evaluation {
-        let Classifier { weight, bias, .. } =
-            self.head.classifier_at(state).expect("a state of this head");
-        let labels = if split == Split::Train { &self.labels } else { &self.held_out_labels };
-        let mut confusion = Confusion::default();
-        let mut loss = 0.0;
-        let mut right = 0;
-        let mut count = 0;
-        let pieces = self.frozen.model.pieces(split);
-        for rows in parts(pieces.len(), scratch.hurry.clone()).map(|piece| &pieces[piece]) {
-            for (row, hidden) in rows.iter().zip(self.frozen.states(split, rows)) {
-                let classes = weight.chunks(hidden.len()).zip(&bias);
-                let mut logits =
-                    Vec::from_iter(classes.map(|(row, bias)| dot(row, &hidden) + bias));
-                let label = labels[*row as usize].into();
-                confusion.add_outputs(label, &logits);
-                let (of_row, is_right) = kernel::cross_entropy(&mut logits, label);
-                loss += of_row;
-                right += usize::from(is_right);
-                count += 1;
-            }
-        }
-        Evaluation {
-            loss: loss / count as f64,
-            accuracy: right as f64 / count as f64,
-            count,
-            confusion,
-        }
+        let pieces = self.frozen.model().pieces(split);
+        let order = parts(pieces.len(), scratch.hurry.clone());
+        self.evaluate(state, split, order.map(|piece| &pieces[piece][..]))
+    }
+
+    fn cache_memory(&self) -> usize {
+        self.frozen.cache_memory()
     }
 
     fn fixed_hash(&self) -> Option<[u8; 32]> {
-        let mut hasher = blake3::Hasher::new_derive_key("rumormill v24 frozen model");
-        hasher.update(&self.frozen.model.fixed_hash()?).update(&self.frozen.state.hash());
-        Some(*hasher.finalize().as_bytes())
+        self.frozen.hash()
     }
 
     fn with_flipped_labels(&self) -> Option<Arc<dyn Objective>> {
-        let last = self.outline.classes as u16 - 1;
-        let labels = self.labels.iter().map(|label| last - label).collect();
-        Some(Arc::new(LinearProbe { labels, ..self.clone() }))
+        Some(Arc::new(LinearProbe { goal: self.goal.with_flipped_labels(), ..self.clone() }))
+    }
+
+    fn training_rows(&self) -> Option<usize> {
+        self.frozen.model().training_rows()
     }
 
     fn held_out_rows(&self) -> Option<usize> {
-        Some(self.held_out_labels.len())
+        self.frozen.model().held_out_rows()
     }
 
     fn notes(&self) -> Vec<String> {
+        let head = match (&self.earlier, self.head.measured().tokens.len()) {
+            (Some(_), _) => "the folder's head".into(),
+            (None, 0) => "a new head".into(),
+            (None, tokens) => format!("a head for the {tokens} most frequent next tokens"),
+        };
         let trained = format!(
-            "linear probing: {} head of {} parameters is trained on the model's last hidden state; --lora or --train choose other parameters",
-            if self.earlier.is_some() { "the folder's" } else { "a new" },
-            self.softmax.dim()
+            "linear probing: {head}, of {} parameters, is trained on the model's last hidden state; --lora or --train choose other parameters",
+            self.dim()
         );
-        std::iter::once(trained).chain(self.frozen.model.notes_on_data()).collect()
+        std::iter::once(trained).chain(self.frozen.model().notes_on_data()).collect()
     }
 }
 
 impl BatchedProbes for LinearProbe {
     fn loss_changes(&self, state: &State, probes: PageProbes<'_>, threads: usize) -> Vec<f64> {
-        let (head, rows) = self.head_on(probes.batch);
-        head.loss_changes(state, PageProbes { batch: &rows, ..probes }, threads)
+        let OnBatch { softmax, rows, .. } = self.on(probes.batch);
+        softmax.loss_changes(state, PageProbes { batch: &rows, ..probes }, threads)
     }
 
     fn operations(&self) -> u64 {
-        self.softmax.operations()
+        let of_example = self.softmax(self.outline.train.clone()).operations();
+        of_example * self.frozen.model().predictions_per_row() as u64
     }
 }

@@ -26,6 +26,7 @@ mod frozen;
 mod heads;
 #[cfg(test)]
 pub(super) mod inspect;
+pub(crate) mod next_token;
 mod passes;
 
 /// Number of tokens in a forward pass of an evaluation: on the CPU, and on a device.

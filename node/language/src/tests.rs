@@ -232,18 +232,18 @@ fn close(ours: &[f32], theirs: &[f32], what: &str) {
 
 /// A folder as it is after an export.
 fn exported(files: &Files, model: &LanguageModel, state: &State) -> Files {
-    exported_with(files, model.classifier_at(state), state)
+    exported_with(files, model.classifier_at(state).map(NewHead::Classes), state)
 }
 
-fn exported_with(files: &Files, classifier: Option<Classifier>, state: &State) -> Files {
+fn exported_with(files: &Files, head: Option<NewHead>, state: &State) -> Files {
     let folder = read(files, "m").unwrap();
     let mut exported = files.clone();
     let mut weights = Vec::new();
-    export(&folder, classifier.as_ref(), state, &mut weights).unwrap();
+    export(&folder, head.as_ref(), state, &mut weights).unwrap();
     exported.insert("m/model.safetensors".into(), weights);
-    if let Some(classifier) = classifier {
+    if let Some(head) = head {
         let config = &files[Path::new("m/config.json")];
-        for (name, text) in classifier.files(&folder, config).unwrap() {
+        for (name, text) in head.files(&folder, config).unwrap() {
             exported.insert(Path::new("m").join(name), text.into_bytes());
         }
     }

@@ -206,7 +206,7 @@ impl RunArgs {
         run.measuring_s = 2.0 * pairs * call_s;
         if let Some(limit_s) = self.seconds {
             let end_s = START_AND_END_S + call_s * (last_calls + 2 * function.workers()) as f64;
-            run.limit_time(limit_s, began.elapsed().as_secs_f64() + end_s);
+            run.limit_time(limit_s, began.elapsed().as_secs_f64(), end_s);
         }
         run.works()?;
         run.manifest.check()?;

@@ -10,7 +10,7 @@ use rumormill::data::{Dataset, Features};
 use rumormill::model::cross_validation::{Clipping, SMALL_TABLE, choose, choose_for};
 use rumormill::model::direction::{PAGE_SLOTS, different_slots};
 use rumormill::model::objective::language::{Head, LanguageTask};
-use rumormill::model::objective::{ModelSpec, Standardization};
+use rumormill::model::objective::{LinearHead, ModelSpec};
 use rumormill::run::manifest::MethodKind;
 use rumormill::subspace::learning_rate::StepChoice;
 
@@ -39,8 +39,8 @@ pub(super) fn model(
             let is_open = args.language.lora.is_none()
                 && spec.train.is_none()
                 && args.step == StepChoice::Auto;
-            if is_open && args.is_spsa() && spec.is_open_classifier() {
-                spec.linear_probe = Some(Standardization::default());
+            if is_open && args.is_spsa() && spec.allows_linear_probe() {
+                spec.linear_probe = Some(LinearHead::default());
             } else if is_open
                 && folder_bytes(&args.inputs).is_some_and(|bytes| bytes > ADAPTED_BYTES)
             {
@@ -176,7 +176,11 @@ impl Length {
         let has_reward = args.inputs.reward.is_some();
         let batch = args.batch.unwrap_or(match spec {
             // A probe has a quarter of these rows. Forward passes of fewer are inefficient.
-            _ if spec.is_linear_probe() => 64,
+            ModelSpec::Language(language) if spec.is_linear_probe() => match language.task {
+                LanguageTask::Classify => 64,
+                LanguageTask::Chat => 16,
+                LanguageTask::Causal => 8,
+            },
             // Within minutes, many small steps teach more than few large ones.
             ModelSpec::Language(_) if args.rounds.is_none() && !has_reward => 16,
             ModelSpec::Language(_) => 64,
@@ -191,6 +195,10 @@ impl Length {
         let is_small = rows < SMALL_TABLE;
         let validation_rows = match spec {
             ModelSpec::Language(_) if has_reward => 0,
+            // Each of their rows has many predictions.
+            ModelSpec::Language(language) if args.is_spsa() && language.task.predicts() => {
+                (rows / 5).min(VALIDATION_ROWS_MIN.max(batch as usize))
+            }
             // Their hidden states are computed once.
             _ if spec.is_linear_probe() => (rows / 10).min(256),
             // They cost a forward pass per height.
@@ -253,7 +261,7 @@ impl Length {
 }
 
 /// A language model trains for this time, or for this number of gradients if they take longer.
-const LANGUAGE_S: f64 = 120.0;
+pub(super) const LANGUAGE_S: f64 = 120.0;
 const LANGUAGE_GRADIENTS_MIN: f64 = 100.0;
 
 /// The time limit of a run in which a gradient of each member takes `gradient_s`.

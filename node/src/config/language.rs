@@ -56,7 +56,7 @@ pub struct LanguageArgs {
     #[arg(long, value_name = "REGEX")]
     pub train: Option<String>,
     /// Rank of the low-rank adapters on the attention's queries and values (0: no adapters) [default: 2 for a folder with more
-    /// than 16 MB of weights, unless --train or --step is given; otherwise 0]. Without these three flags, a classifier of
+    /// than 16 MB of weights, unless --train or --step is given; otherwise 0]. Without these three flags,
     /// --method spsa trains only a linear head
     #[arg(long, value_name = "RANK")]
     pub lora: Option<u16>,
@@ -186,7 +186,7 @@ pub(super) fn complete(spec: &mut ModelSpec, objective: &dyn Objective) {
     if let ModelSpec::Language(spec) = spec
         && let Some(probe) = (objective as &dyn std::any::Any).downcast_ref::<LinearProbe>()
     {
-        spec.linear_probe = Some(probe.head().standardization().clone());
+        spec.linear_probe = Some(probe.head().measured().clone());
     }
 }
 
@@ -214,7 +214,7 @@ pub fn export(
 ) -> Result<()> {
     use anyhow::Context;
     use rumormill_language::{
-        Folder, StandardizedHead, Trained, adapter_files, export, export_files,
+        Folder, NewHead, StandardizedHead, Trained, adapter_files, export, export_files,
     };
 
     use crate::storage::file::{write_atomically, write_atomically_with};
@@ -231,17 +231,17 @@ pub fn export(
     let adapter = adapter_files(&folder, state, &base)?;
     let foreign = || format!("the trained model does not belong to {}", path.display());
     // The classifier follows from the labels and their words, not from the rows.
-    let classifier = match (spec.task, spec.linear_probe.clone()) {
-        (LanguageTask::Causal | LanguageTask::Chat, _) => None,
-        (LanguageTask::Classify, Some(standardization)) => {
-            let head = StandardizedHead::new(&folder, spec, dataset, standardization)?;
-            Some(head.classifier_at(state).with_context(foreign)?)
+    let head = match (spec.task, spec.linear_probe.clone()) {
+        (_, Some(measured)) => {
+            let head = StandardizedHead::new(&folder, spec, dataset, measured)?;
+            Some(head.exported(state).with_context(foreign)?)
         }
+        (LanguageTask::Causal | LanguageTask::Chat, None) => None,
         (LanguageTask::Classify, None) => {
             let model =
                 rumormill_language::LanguageModel::new(&folder, spec, &dataset.first_rows())?;
             anyhow::ensure!(model.has(state), foreign());
-            model.classifier_at(state)
+            model.classifier_at(state).map(NewHead::Classes)
         }
     };
     std::fs::create_dir_all(out).with_context(|| format!("cannot make {}", out.display()))?;
@@ -254,7 +254,7 @@ pub fn export(
         }
     }
     write_atomically_with(&out.join("model.safetensors"), |file| {
-        Ok(export(&folder, classifier.as_ref(), state, file)?)
+        Ok(export(&folder, head.as_ref(), state, file)?)
     })?;
     if path.is_dir() {
         let entries = std::fs::read_dir(path)?;
@@ -287,8 +287,8 @@ pub fn export(
         let trained = Trained { model, labels: dataset.class_names.clone() };
         write(Trained::FILE, serde_json::to_string_pretty(&trained)?.as_bytes())?;
     }
-    if let Some(classifier) = classifier {
-        for (name, text) in classifier.files(&folder, &std::fs::read(out.join("config.json"))?)? {
+    if let Some(head) = head {
+        for (name, text) in head.files(&folder, &std::fs::read(out.join("config.json"))?)? {
             write(name, text.as_bytes())?;
         }
     }

@@ -30,7 +30,7 @@ use crate::config::language::look;
 use crate::config::prepared::{EVALUATION_SHARE, Loaded, Prepared, cores, model, round_s};
 use crate::config::run_args::RunArgs;
 use crate::config::task::TrainingTask;
-use crate::config::{language, method, program};
+use crate::config::{language, method, program, spsa};
 use crate::storage::exported::Exported;
 use crate::storage::warm;
 
@@ -133,9 +133,10 @@ impl RunArgs {
             let turns = processes.div_ceil(cores()) as f64;
             let again_s = turns * (loading_s + 2.0 * round_s(&run.spec, run.measuring_s, 1));
             let end_s = START_AND_END_S + LAST_GRADIENTS * gradient_s;
-            let other_s = began.elapsed().as_secs_f64() + again_s + end_s;
-            let most_s = (limit_s - other_s).max(0.0) * EVALUATION_SHARE / (1.0 + EVALUATION_SHARE);
-            run.limit_time(limit_s, other_s + most_s.min(all_s * turns.max(1.0)));
+            let done_s = began.elapsed().as_secs_f64();
+            let left_s = (limit_s - done_s - again_s - end_s).max(0.0);
+            let most_s = left_s * EVALUATION_SHARE / (1.0 + EVALUATION_SHARE);
+            run.limit_time(limit_s, done_s, again_s + end_s + most_s.min(all_s * turns.max(1.0)));
         }
         run.works()?;
         run.manifest.check()?;
@@ -162,6 +163,7 @@ impl RunArgs {
         let trials = if choice == GradientChoice::Probe { choice } else { GradientChoice::Auto };
         let (gradient, _) = trials.decide(&**task.objective()?, manifest.batch as usize, 1)?;
         busy("measuring how fast this machine is", || self.measure(run, gradient))?;
+        self.shorten_costly_rounds(run, nodes);
         let gradient_s = round_s(&run.spec, run.measuring_s, nodes);
         let limit_s = defaults::time_limit_s(self, &run.spec, gradient_s);
         if let Some(paced) = paced.filter(|_| gradient == Gradient::Backprop) {
@@ -351,6 +353,9 @@ impl RunArgs {
         let mut range_test = range_test(run, gradient)?;
         if self.rounds.is_none() {
             range_test = range_test.with_rows(batch);
+        }
+        if spsa::probes_whole_model(run) {
+            range_test = range_test.with_probes(spsa::PROBES_MIN.into());
         }
         // The first pass of a large model also prepares its weights. So only the second one, on other rows, tells how long a
         // round takes. Writing answers takes much longer than either.

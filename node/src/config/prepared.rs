@@ -36,6 +36,8 @@ pub struct Prepared {
     pub measuring_s: f64,
     /// Seconds that this machine needs to evaluate a model on all held-out rows, if a time limit had to allow for that.
     pub evaluation_s: Option<f64>,
+    /// Seconds that the run takes beyond its time limit: for the start, the last rounds and the evaluation.
+    pub beyond_limit_s: f64,
     /// Accuracy or R² that a new run should reach, by the trials of its creator.
     pub trial_score: Option<f64>,
     /// With own rows, what this member compares the final model with.
@@ -75,6 +77,7 @@ impl Prepared {
             shards,
             measuring_s,
             evaluation_s,
+            beyond_limit_s: 0.0,
             trial_score,
             own_baseline: None,
         }
@@ -123,8 +126,11 @@ impl Prepared {
         self.seconds(nodes).min(self.manifest.time_limit_s().unwrap_or(f64::INFINITY))
     }
 
-    /// Gives the training what is left of `limit_s` after other work, and at least a tenth.
-    pub(super) fn limit_time(&mut self, limit_s: f64, other_s: f64) {
+    /// Gives the training what is left of `limit_s` after other work, and at least a tenth. Some of that work is
+    /// done, and some is to come.
+    pub(super) fn limit_time(&mut self, limit_s: f64, done_s: f64, coming_s: f64) {
+        let other_s = done_s + coming_s;
+        self.beyond_limit_s = coming_s;
         if other_s > limit_s {
             say!(
                 "warning: preparing the run takes about {:.1} s more than the time limit allows; raise --seconds",
@@ -189,15 +195,17 @@ impl Prepared {
         (grads + RECORD * members) as f64
     }
 
-    /// About how much memory a process with this many nodes needs, in bytes: what it has used so far, and for each node a
-    /// model, what it trails behind, and a backward pass.
+    /// About how much memory a process with this many nodes needs, in bytes: what it has used so far, a cache, and for each
+    /// node a model, what it trails behind, and any backward pass.
     pub fn memory(&self, nodes: usize) -> usize {
-        crate::system::memory::peak().unwrap_or(0) + nodes * self.node_memory(nodes)
+        let cache = self.task.objective().map_or(0, |objective| objective.cache_memory());
+        crate::system::memory::peak().unwrap_or(0) + cache + nodes * self.node_memory(nodes)
     }
 
     fn node_memory(&self, members: usize) -> usize {
         let (base, batch) = (&self.task.base, self.manifest.batch as usize);
-        let pass = self.task.objective().map_or(0, |objective| objective.grads_memory(batch));
+        let differentiated = self.task.objective().ok().filter(|_| self.manifest.spsa.is_none());
+        let pass = differentiated.map_or(0, |objective| objective.grads_memory(batch));
         if self.spec.is_built_in()
             && let Some(cost) = self.spsa_cost(members)
         {

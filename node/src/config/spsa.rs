@@ -3,14 +3,22 @@
 use anyhow::Result;
 use rumormill::base::id::RunId;
 use rumormill::model::direction::Basis;
+use rumormill::model::objective::ModelSpec;
 use rumormill::run::manifest::{Manifest, Spsa, Width};
 use rumormill::spsa::size::{self, RoundPlan};
 use rumormill::spsa::width::Trials;
 
 use crate::config::busy::busy;
-use crate::config::prepared::Prepared;
+use crate::config::defaults::LANGUAGE_S;
+use crate::config::prepared::{Prepared, round_s};
 use crate::config::run_args::RunArgs;
 use crate::console::refuse_if;
+
+/// The defense and the learning rate need some heights to act.
+const ROUNDS_WANTED: f64 = 48.0;
+
+/// A shorter record would not be clipped.
+pub(super) const PROBES_MIN: u16 = 8;
 
 impl RunArgs {
     /// Gives a new run the settings of SPSA.
@@ -27,9 +35,9 @@ impl RunArgs {
             ),
         )?;
         let row_s = size::modelled_row_s(&**run.task.objective()?);
-        let mut settings = size::settings(&run.manifest, row_s, self.probes);
-        // Its time goes into the hidden states of new rows. Fewer probes would only waste these.
-        settings.fixed |= run.spec.is_linear_probe();
+        // A linear probe's time goes into the hidden states of new rows. Fewer probes would only waste these.
+        let all = run.spec.is_linear_probe().then(|| u16::try_from(slots).unwrap_or(u16::MAX));
+        let settings = size::settings(&run.manifest, row_s, self.probes.or(all));
         let width = match run.spec.is_users() {
             true => tried_width(run, settings.rows, self.probe_width)?,
             // The node's own models compute with 32 bits.
@@ -38,6 +46,26 @@ impl RunArgs {
         run.manifest.spsa = Some(Spsa { width, ..settings });
         Ok(())
     }
+
+    /// Gives the records of a measured run fewer probes, if its time would otherwise allow only a few updates.
+    pub(super) fn shorten_costly_rounds(&self, run: &mut Prepared, nodes: usize) {
+        let is_free = probes_whole_model(run) && self.rounds.is_none() && self.probes.is_none();
+        let Some(settings) = run.manifest.spsa.as_mut().filter(|_| is_free) else { return };
+        let rounds =
+            self.seconds.unwrap_or(LANGUAGE_S) / round_s(&run.spec, run.measuring_s, nodes);
+        if rounds < ROUNDS_WANTED {
+            let usual = f64::from(settings.probes);
+            settings.probes = ((usual * rounds / ROUNDS_WANTED) as u16).max(PROBES_MIN);
+            settings.fixed = true;
+            run.measuring_s *= f64::from(settings.probes) / usual;
+        }
+    }
+}
+
+/// Whether each probe of a run is a pass through layers of a language model.
+pub(super) fn probes_whole_model(run: &Prepared) -> bool {
+    let is_language = matches!(run.spec, ModelSpec::Language(_));
+    run.manifest.spsa.is_some() && is_language && !run.spec.is_linear_probe()
 }
 
 /// The value of `--probe-width`.

@@ -18,7 +18,7 @@ use serde::Deserialize;
 use smart_default::SmartDefault;
 use thiserror::Error;
 
-use super::Standardization;
+use super::LinearHead;
 use super::reward::{Reward, RewardError};
 use rumormill_base::names::UnknownName;
 
@@ -85,9 +85,8 @@ pub struct LanguageSpec {
     /// Maximum number of tokens of these answers.
     #[default(ANSWER)]
     pub answer: u32,
-    /// With linear probing, only a head is trained, on last hidden states with this standardization. It
-    /// has no features until the run's creator has measured them.
-    pub linear_probe: Option<Standardization>,
+    /// With linear probing, only this head is trained, on the last hidden states.
+    pub linear_probe: Option<LinearHead>,
 }
 
 /// Default for the number of answers to each prompt.
@@ -133,9 +132,9 @@ impl LanguageSpec {
         LanguageSpec { task, ..LanguageSpec::default() }
     }
 
-    /// Whether it is a classifier for which no trained parameters are chosen.
-    pub fn is_open_classifier(&self) -> bool {
-        self.task == LanguageTask::Classify
+    /// Whether it learns from its rows, and no trained parameters are chosen.
+    pub fn allows_linear_probe(&self) -> bool {
+        self.reward.is_none()
             && self.train.is_none()
             && self.lora == 0
             && self.head != Head::Prototype
@@ -181,8 +180,8 @@ impl LanguageSpec {
         if self.tokens.is_some_and(|tokens| !(2..=1 << 20).contains(&tokens)) {
             return fail("tokens", "must be between 2 and 1048576");
         }
-        if self.linear_probe.is_some() && !self.is_open_classifier() {
-            return fail("probe", "needs the task classify, without train and lora");
+        if self.linear_probe.is_some() && !self.allows_linear_probe() {
+            return fail("probe", "does not go with train, lora, reward or head=prototype");
         }
         if self.reward.is_some() && self.task != LanguageTask::Chat {
             return fail("reward", "needs the task chat");
@@ -288,8 +287,8 @@ impl fmt::Display for LanguageSpec {
                 write!(f, ";{key}={value}")?;
             }
         }
-        if let Some(standardization) = &self.linear_probe {
-            write!(f, "{LINEAR_PROBE}{standardization}")?;
+        if let Some(head) = &self.linear_probe {
+            write!(f, "{LINEAR_PROBE}{head}")?;
         }
         Ok(())
     }
@@ -307,6 +306,7 @@ mod tests {
             "chat;lora=8",
             "classify;template=Question: {};line=;line=It asks for a",
             "classify;tokens=64;probe=3f804000",
+            "causal;probe=3f804000,2,17",
             "chat;reward=regex:^[a-c]:;samples=4;answer=8",
             "chat;reward=command:0123456789abcdef:python3 score.py",
             "classify;head=linear;train=encoder.*|classifier.*;lora=8",
@@ -333,7 +333,7 @@ mod tests {
             ("classify;labels=0:a,0:b", "twice"),
             ("classify;train", "no value"),
             ("classify;probe=3f800000", "damaged"),
-            ("classify;lora=2;probe=", "without train and lora"),
+            ("classify;lora=2;probe=", "does not go with train, lora"),
             ("classify;reward=f1", "task chat"),
             ("chat;reward=length:0", "length:WORDS"),
         ] {

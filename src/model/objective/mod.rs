@@ -24,6 +24,7 @@ mod batched;
 mod confusion;
 pub mod device;
 pub mod language;
+mod linear_head;
 pub mod reward;
 mod spec;
 mod standardization;
@@ -31,6 +32,7 @@ mod table_model;
 
 pub use batched::{BatchedProbes, PageProbes};
 pub use confusion::Confusion;
+pub use linear_head::{HEAD_TOKENS, LinearHead};
 pub use spec::{BLACK_BOX, CLIP, DEPTH_MAX, HIDDEN_MAX, ModelSpec, ModelSpecError, SCRIPT};
 pub use standardization::Standardization;
 pub use table_model::{BuildError, Sparse, TableModel, clipped};
@@ -83,6 +85,11 @@ pub trait Objective: Any + Send + Sync {
     /// `batch` rows. It includes the gradient itself. It is zero if the amount does not matter.
     fn grads_memory(&self, batch: usize) -> usize {
         let _ = batch;
+        0
+    }
+
+    /// The most bytes that it keeps of its rows' results. All nodes of a process share them.
+    fn cache_memory(&self) -> usize {
         0
     }
 

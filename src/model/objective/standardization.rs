@@ -10,6 +10,9 @@ const DEVIATION_FLOOR: f64 = 0.1;
 /// Hexadecimal digits of a feature in the text form: its mean and its deviation, each as bfloat16.
 const DIGITS: usize = 8;
 
+/// What is said of a text that cannot be read.
+pub(super) const DAMAGED: &str = "is damaged; copy the run's file again, or make a new run";
+
 /// What turns features into ones with a mean of 0 and a variance of 1. The default has no features yet.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Standardization {
@@ -68,7 +71,6 @@ impl FromStr for Standardization {
     type Err = &'static str;
 
     fn from_str(text: &str) -> Result<Standardization, &'static str> {
-        const DAMAGED: &str = "is damaged; copy the run's file again, or make a new run";
         if !text.len().is_multiple_of(DIGITS) || !text.bytes().all(|byte| byte.is_ascii_hexdigit())
         {
             return Err(DAMAGED);

@@ -223,18 +223,18 @@ fn write_logits(
 }
 
 /// The predicted tokens of a batch that count.
-struct Targets {
+pub(super) struct Targets {
     /// The place of the token before each of them.
-    places: Vec<u32>,
+    pub(super) places: Vec<u32>,
     /// The tokens.
-    tokens: Vec<u32>,
+    pub(super) tokens: Vec<u32>,
     /// How much the loss of each counts.
     weights: Vec<f32>,
 }
 
 impl Targets {
     /// All tokens whose weight is not zero, except the first of each sequence.
-    fn new(batch: &Batch) -> Targets {
+    pub(super) fn new(batch: &Batch) -> Targets {
         let weight = |place: usize| batch.weights.get(place).copied().unwrap_or(1.0);
         let all = batch.offsets.windows(2).flat_map(|pair| pair[0] + 1..pair[1]);
         let places: Vec<usize> = all.filter(|&place| weight(place) != 0.0).collect();

@@ -254,7 +254,12 @@ impl<'a> Passes<'a> {
             computed = compute(&Rows {
                 sequences: missing.iter().map(|&index| rows.sequences[index]).collect(),
                 entries: vec![None; missing.len()],
-                ..Rows::default()
+                weights: missing
+                    .iter()
+                    .filter_map(|&index| rows.weights.get(index))
+                    .copied()
+                    .collect(),
+                divisor: None,
             })?;
             for (&index, values) in missing.iter().zip(&computed) {
                 if let Some(entry) = rows.entries[index] {

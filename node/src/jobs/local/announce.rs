@@ -108,7 +108,7 @@ pub(super) fn announce(plan: &LocalPlan) {
     let per_round = copies * prepared.sent_per_round(nodes, only_probes);
     let sent = per_round * manifest.rounds_total() as f64 * seconds / all_s;
     let time = match manifest.time_limit_s() {
-        Some(limit_s) => format!("takes at most {} and ", span(limit_s)),
+        Some(limit_s) => format!("takes at most {} and ", span(limit_s + prepared.beyond_limit_s)),
         // Exchanges take most of a shorter run, and their time is not known yet.
         None if seconds < 30.0 || links::is_impaired(topology) => String::new(),
         None => format!("takes about {} and ", span(seconds)),

@@ -54,6 +54,8 @@ pub struct TableModel {
     layers: Vec<Layer>,
     l2: f64,
     math: Math,
+    /// What is added to the outputs of each training row, if anything.
+    row_offsets: Vec<f32>,
 }
 
 /// Why a model cannot be built for a dataset.
@@ -148,12 +150,27 @@ impl TableModel {
     pub fn mlp(dataset: Arc<Dataset>, hidden: &[usize], l2: f64) -> TableModel {
         let layers = layer::stack(0, &[&[dataset.features], hidden, &[dataset.classes]].concat());
         let spec = ModelSpec::Mlp { hidden: hidden.into(), l2, clips: false };
-        TableModel { spec, dataset, convolutions: None, layers, l2, math: Math::System }
+        let (math, row_offsets) = (Math::System, Vec::new());
+        TableModel { spec, dataset, convolutions: None, layers, l2, math, row_offsets }
     }
 
     /// The model with these functions in its loss, instead of the system's.
     pub fn with_math(self, math: Math) -> TableModel {
         TableModel { math, ..self }
+    }
+
+    /// The model whose outputs are added to fixed ones, which are given for one training row after the other.
+    ///
+    /// # Panics
+    /// If it has more than one layer.
+    pub fn with_row_offsets(self, row_offsets: Vec<f32>) -> TableModel {
+        assert_eq!(self.layers.len(), 1, "batched probes add the offsets to the first layer");
+        TableModel { row_offsets, ..self }
+    }
+
+    /// What is added to the outputs of a training row. It is usually empty.
+    fn row_offsets(&self, row: u32) -> &[f32] {
+        self.row_offsets.chunks(self.last().outputs).nth(row as usize).unwrap_or_default()
     }
 
     fn convolutional(dataset: Arc<Dataset>, sizes: NetworkSizes) -> Result<TableModel, BuildError> {
@@ -167,6 +184,7 @@ impl TableModel {
             layers,
             l2: 0.0,
             math: Math::System,
+            row_offsets: Vec::new(),
         })
     }
 

@@ -82,6 +82,7 @@ impl TableModel {
                     .iter()
                     .for_each(|layer| forward(layer, ends[end], inputs, outputs));
                 Dataset::offset_logits(self.logit_offsets(), outputs);
+                Dataset::offset_logits(self.row_offsets(row), outputs);
                 sums[end] += self.goal(table, row).loss(outputs);
             }
         }
@@ -249,6 +250,9 @@ impl Pass<'_> {
         let outputs = values[model.layers.len()].chunks_exact_mut(model.last().outputs);
         for (&row, outputs) in rows.iter().zip(outputs) {
             Dataset::offset_logits(logit_offsets, outputs);
+            if std::ptr::eq(table, &raw const model.dataset.train) {
+                Dataset::offset_logits(model.row_offsets(row), outputs);
+            }
             each(model.goal(table, row), outputs);
         }
     }

@@ -1,5 +1,6 @@
 //! The forward passes of many probes through affine layers.
 
+use pulp::bytemuck::cast_slice_mut;
 use pulp::{Simd, WithSimd};
 
 use super::super::TableModel;
@@ -43,7 +44,7 @@ impl WithSimd for Forward<'_> {
         for rows in self.batch.chunks(HELD_ROWS) {
             let mut tiles = Vec::new();
             for rows in rows.chunks(S::F32_LANES) {
-                tiles.push(upper.unperturbed(self.weights, Tile::new(self.model, rows)));
+                tiles.push(upper.unperturbed(self.weights, rows));
             }
             let mut done = 0;
             for slots in self.spans.split(self.slots) {
@@ -99,10 +100,17 @@ impl<'a, S: Simd> UpperLayers<'a, S> {
     }
 
     #[inline(always)]
-    fn unperturbed(&mut self, weights: &[f32], tile: Tile<S>) -> Unperturbed<S> {
+    fn unperturbed(&mut self, weights: &[f32], rows: &[u32]) -> Unperturbed<S> {
+        let tile = Tile::new(self.model, rows);
         let floor = self.simd.splat_f32s(self.floor);
         let mut first_outputs = Aligned::new(0.0, self.model.layers[0].outputs);
         lanes::product(self.simd, &tile.inputs, 1, weights, &mut first_outputs);
+        for (lane, &row) in rows.iter().enumerate() {
+            let vectors = cast_slice_mut::<_, f32>(&mut first_outputs).chunks_mut(S::F32_LANES);
+            for (vector, offset) in vectors.zip(self.model.row_offsets(row)) {
+                vector[lane] += offset;
+            }
+        }
         for (value, output) in self.values[0].iter_mut().zip(&*first_outputs) {
             *value = self.simd.max_f32s(*output, floor);
         }

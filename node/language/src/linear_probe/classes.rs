@@ -1,0 +1,53 @@
+//! A head that finds the class of a text.
+
+use std::sync::Arc;
+
+use rumormill_data::Dataset;
+use rumormill_model::objective::Split;
+
+use super::{Examples, Goal, StandardizedHead, Sums};
+use crate::export::NewHead;
+use crate::kernel;
+
+/// A few thousand rows cannot determine all weights of the head.
+const L2: f64 = 0.01;
+
+/// The labels of all rows.
+#[derive(Clone)]
+pub(super) struct Classes {
+    count: u16,
+    train: Vec<u16>,
+    held_out: Vec<u16>,
+}
+
+impl Classes {
+    pub(super) fn new(Dataset { classes, train, test, .. }: &Dataset) -> Classes {
+        let count = *classes as u16;
+        Classes { count, train: train.labels.clone(), held_out: test.labels.clone() }
+    }
+}
+
+impl Goal for Classes {
+    fn l2(&self) -> f64 {
+        L2
+    }
+
+    fn add_examples(&self, row: u32, hidden: &[f32], head: &StandardizedHead, to: &mut Examples) {
+        to.features.extend(head.features(hidden));
+        to.labels.push(self.train[row as usize]);
+    }
+
+    fn evaluate(&self, head: &NewHead, split: Split, row: u32, hidden: &[f32], sums: &mut Sums) {
+        let labels = if split == Split::Train { &self.train } else { &self.held_out };
+        let label = labels[row as usize].into();
+        let mut logits = head.logits(hidden);
+        sums.confusion.add_outputs(label, &logits);
+        let (loss, is_right) = kernel::cross_entropy(&mut logits, label);
+        sums.add(loss, is_right);
+    }
+
+    fn with_flipped_labels(&self) -> Arc<dyn Goal> {
+        let train = self.train.iter().map(|label| self.count - 1 - label).collect();
+        Arc::new(Classes { train, ..self.clone() })
+    }
+}

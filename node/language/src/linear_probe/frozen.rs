@@ -1,0 +1,80 @@
+//! A frozen language model that all nodes of a process share. Each row passes through it once.
+
+use std::sync::{Mutex, PoisonError};
+
+use rumormill_base::progress;
+use rumormill_model::objective::{LinearHead, Objective, Scratch, Split, Standardization};
+use rumormill_model::params::State;
+
+use crate::data::CACHE_LEN_MAX;
+use crate::objective::LanguageModel;
+use crate::objective::next_token::Prediction;
+
+/// The standardization is measured on this number of training rows, or on fewer that have this
+/// number of hidden states.
+const SAMPLE_ROWS: usize = 128;
+const SAMPLE_STATES: usize = 1024;
+
+/// The most rows that are computed at a time. Then other nodes of the process get their turn.
+const TURN_ROWS: usize = 64;
+
+pub(super) struct Frozen {
+    model: LanguageModel,
+    state: State,
+    /// Those of [`LinearHead::tokens`].
+    tokens: Vec<u32>,
+    /// The nodes of a process take turns, so that none computes a row that another one is computing.
+    scratch: Mutex<Scratch>,
+}
+
+impl Frozen {
+    pub(super) fn new(model: LanguageModel, state: State, tokens: Vec<u32>) -> Frozen {
+        Frozen { model, state, tokens, scratch: Mutex::default() }
+    }
+
+    pub(super) fn model(&self) -> &LanguageModel {
+        &self.model
+    }
+
+    /// For each of these rows, a classifier's last hidden state, or the [`Prediction`] of each token.
+    pub(super) fn results(&self, split: Split, rows: &[u32]) -> Vec<Box<[f32]>> {
+        let of_turn = |rows: &[u32]| {
+            self.model.kept_results(split, rows).unwrap_or_else(|| {
+                // A poisoned lock breaks no invariant.
+                let mut scratch = self.scratch.lock().unwrap_or_else(PoisonError::into_inner);
+                self.model.results(&self.state, &self.tokens, split, rows, &mut scratch)
+            })
+        };
+        rows.chunks(TURN_ROWS).flat_map(of_turn).collect()
+    }
+
+    /// The head for a sample of the training rows. `None` if a hidden state is not finite.
+    pub(super) fn measured_head(&self) -> Option<LinearHead> {
+        let (rows, width) = self.model.shape();
+        let count = SAMPLE_STATES.div_ceil(self.model.predictions_per_row());
+        let count = count.min(SAMPLE_ROWS).min(rows);
+        let sample = Vec::from_iter((0..count).map(|index| (index * rows / count) as u32));
+        let turns = progress::through("the rows", sample.chunks(TURN_ROWS));
+        let results = Vec::from_iter(turns.flat_map(|rows| self.results(Split::Train, rows)));
+        let states = results.iter().flat_map(|result| match self.tokens.len() {
+            0 => vec![&result[..]],
+            tokens => Prediction::all(result, width, tokens).map(|it| it.hidden).collect(),
+        });
+        let standardization = Standardization::of(&Vec::from_iter(states))?;
+        Some(LinearHead { standardization, tokens: self.tokens.clone() })
+    }
+
+    /// About the bytes of the training rows' results.
+    pub(super) fn cache_memory(&self) -> usize {
+        let (rows, width) = self.model.shape();
+        let values = rows * self.model.predictions_per_row() * (width + self.tokens.len());
+        (values * size_of::<f32>()).min(CACHE_LEN_MAX)
+    }
+
+    /// A hash of all its weights.
+    pub(super) fn hash(&self) -> Option<[u8; 32]> {
+        let mut hasher = blake3::Hasher::new_derive_key("rumormill v24 frozen model");
+        hasher.update(&self.model.fixed_hash()?).update(&self.state.hash());
+        Some(*hasher.finalize().as_bytes())
+    }
+}
