@@ -6,6 +6,7 @@ use std::path::Path;
 use serde_json::{Value, json};
 
 use crate::learning::simulate;
+use crate::network::daemon::{STAYING, address, all_finish_identical, certified, node};
 use crate::support::{Home, Running, folder, rumormill, run, text, usually};
 
 const WIDTH: usize = 16;
@@ -177,6 +178,43 @@ fn processes_share_the_standardization_of_a_linear_head_and_export_it() {
     assert_eq!(home.run(&format!("{command} --export tuned"), 0).json()["passes"]["backward"], 0);
     let predicted = home.run("predict --model tuned --data reviews.tsv", 0);
     assert_eq!(predicted.stdout.lines().count(), 121);
+}
+
+/// Writes running text to a folder. Returns the flags with which SPSA trains a tiny decoder on it.
+fn on_running_text(home: &Home) -> String {
+    let line = |line: usize| format!("Before we proceed any further, hear me speak {line}.\n");
+    let data = home.path("data.txt");
+    fs::write(&data, (0..60).map(line).collect::<String>()).unwrap();
+    let model = home.path("qwen2.gguf");
+    let sources = Path::new(env!("CARGO_MANIFEST_DIR")).join("../node/language/src");
+    fs::copy(sources.join("tests/gguf/qwen2.gguf"), &model).unwrap();
+    format!("--method spsa --weights {} --data {} --tokens 16", text(&model), text(&data))
+}
+
+#[test]
+#[ignore = "longer: takes a few seconds"]
+fn spsa_lowers_the_loss_of_running_text_against_a_liar() {
+    let home = Home::empty();
+    let flags = on_running_text(&home) + " --nodes 4 --faulty 1:sign-flip --rounds";
+    let [first, later] = [1, 64].map(|rounds| simulate(&home, &format!("{flags} {rounds}")).loss);
+    assert!(later < 0.75 * first, "{first} {later}");
+}
+
+#[test]
+#[ignore = "longer: takes a few seconds"]
+fn a_late_node_of_a_linear_head_ends_with_the_same_model() {
+    let home = Home::empty();
+    let flags = on_running_text(&home) + " --members 2 --rounds 160 --slots-per-round 64";
+    home.run(&format!("init {flags}"), 0);
+    let file = home.path("run.toml");
+    let run = [&["--run", text(&file)], &STAYING[..]].concat();
+    let first = node(&home.path("a"), &run);
+    let peer = address(&first);
+    let follow = [&run[..], &["--peer", &peer]].concat();
+    let second = node(&home.path("b"), &follow);
+    first.wait_for(&certified(4));
+    let late = node(&home.path("late"), &follow);
+    all_finish_identical(vec![first, second, late]);
 }
 
 #[test]

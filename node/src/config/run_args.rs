@@ -85,7 +85,8 @@ pub struct RunArgs {
     #[arg(long, value_name = "PERCENT")]
     pub decay_from: Option<f64>,
     /// Rows of a member's minibatch in a round; probes use a quarter of them, and with --method spsa up to all on slow links
-    /// [default: 256; 64 for programs, linear probes and vector algorithms; for language models 16, and 64 with --rounds]
+    /// [default: 256; 64 for programs and vector algorithms; for language models 16, and 64 with --rounds; for a linear head
+    /// 64 texts, 16 conversations or 8 blocks]
     #[arg(long)]
     pub batch: Option<u32>,
     /// Shared directions per round. Members measure the projected gradient along each one and send it as one byte [default: 4096 to

@@ -1,6 +1,6 @@
 """MeZO (Malladi et al. 2023) and FZOO (Dang et al. 2025) on all parameters, written from the papers.
 
-    python rivals.py MODEL TASK mezo --rates 3e-6 1e-5 3e-5 --trial 50 --seconds 200
+    python mezo_fzoo.py MODEL TASK mezo --rates 3e-6 1e-5 3e-5 --trial 50 --seconds 200
 
 Each learning rate trains for the time of a trial. The one with the lowest loss on other training rows goes on, and only its own
 time counts. To favor the rivals, directions are slices of one table of noise, and the rows of a minibatch have about the same

@@ -23,7 +23,7 @@ class Task:
     def __init__(self, folder: str, name: str) -> None:
         self.tokenizer: Any = transformers.AutoTokenizer.from_pretrained(folder, padding_side="left")
         self.model: Any = transformers.AutoModelForCausalLM.from_pretrained(folder, dtype=torch.float32)
-        self.model.eval().requires_grad_(False)
+        self.model.requires_grad_(False)
         self.name = name
         self.train, self.test = self.read("train"), self.read("test")
         words = CLASSIFIERS[name].words.values() if name in CLASSIFIERS else []

@@ -1,6 +1,6 @@
 """Four nodes train a task of `tasks.py` from forward passes, and one of them flips its signs.
 
-    python measure.py rumormill MODEL TASK [FLAGS OF local]
+    python four_nodes.py rumormill MODEL TASK [FLAGS OF local]
 
 It prints the run, and then the seconds and the memory of its process.
 """
