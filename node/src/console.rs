@@ -2,7 +2,7 @@
 
 use anyhow::{Context, Result};
 use rumormill::data::printable;
-use rumormill::model::objective::language::LINEAR_PROBE;
+use rumormill::model::objective::language::split_measured;
 use rumormill::model::objective::{BLACK_BOX, SCRIPT};
 
 /// Writes a line to stderr, as `eprintln!` does. Names of files and runs come from other people, so no line may control a terminal.
@@ -112,9 +112,7 @@ pub(crate) fn span(seconds: f64) -> String {
 
 /// A model's name for people. That of a regression is the value of `--model` that chooses it, such as `linear:0.01 regression`.
 pub(crate) fn model_name(name: &str) -> String {
-    if let Some((settings, _)) = name.split_once(LINEAR_PROBE) {
-        return format!("{settings};probe");
-    }
+    let (name, _) = split_measured(name);
     match (name.strip_prefix("regression::"), name.strip_prefix("regression:")) {
         (Some(penalty), _) => format!("linear:{penalty} regression"),
         (_, Some(layers)) => format!("mlp:{layers} regression"),

@@ -202,6 +202,25 @@ fn spsa_lowers_the_loss_of_running_text_against_a_liar() {
 
 #[test]
 #[ignore = "longer: takes a few seconds"]
+fn adapters_and_then_a_head_leave_one_export_and_one_summary() {
+    let home = Home::empty();
+    let flags = on_running_text(&home) + " --rounds 8";
+    let ran = home.run(&format!("local {flags} --nodes 2 --stages both --export tuned --json"), 0);
+    assert_eq!(ran.json()["passes"]["backward"], 0);
+    for said in ["along the inputs of the upper", "on the model with its adapters", "linear probing"] {
+        assert!(ran.stderr.contains(said), "{}", ran.stderr);
+    }
+    assert!(home.path("tuned/model.safetensors").exists());
+    let names = Vec::from_iter(home.path("").read_dir().unwrap().map(|it| it.unwrap().file_name()));
+    assert!(!format!("{names:?}").contains("adapters-"), "{names:?}");
+    let shared = format!("local {flags} --nodes 2 --stages adapters --processes --json");
+    assert_eq!(home.run(&shared, 0).json()["agreement"]["identical"], true);
+    let refusal = home.run(&format!("init {flags} --members 2 --stages both"), 2).stderr;
+    assert!(refusal.contains("--stages adapters --export"), "{refusal}");
+}
+
+#[test]
+#[ignore = "longer: takes a few seconds"]
 fn a_late_node_of_a_linear_head_ends_with_the_same_model() {
     let home = Home::empty();
     let flags = on_running_text(&home) + " --members 2 --rounds 160 --slots-per-round 64";

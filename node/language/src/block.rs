@@ -69,9 +69,10 @@ pub(super) type Memory<'a> = &'a mut dyn FnMut([&Tensor; 3], Reach) -> Result<Te
 
 /// Values that a block computes in its forward pass and needs again in its backward pass.
 pub(crate) struct Trace {
-    /// What the input matrices read, and what the output matrix reads.
+    /// What the input matrices read.
     read: Tensor,
-    mixed: Tensor,
+    /// What the output matrix reads.
+    pub(super) mixed: Tensor,
     /// Queries, keys and values. Or the derivatives of the inner values with respect to each factor.
     kept: Vec<Tensor>,
     /// What a normalization after the block reads.

@@ -32,6 +32,7 @@
 //! every probe, so it is kept.
 //!
 //! **Linear probing.** A [`LinearProbe`] trains only a head on the last hidden states, with batched probes.
+//! In deeper layers, probes learn most with [adapters along the inputs](spec::LanguageSpec::input_adapters).
 //!
 //! **Generation.** A [`Generator`] continues texts. It holds all weights of a state and keeps the keys and values of
 //! earlier tokens. A [`ChatTemplate`] turns a conversation into a text.
@@ -61,6 +62,7 @@ mod folder;
 mod generate;
 mod gguf;
 mod gradient;
+mod input_adapters;
 mod kernel;
 mod linear_probe;
 mod load;
@@ -90,6 +92,7 @@ pub use self::{
     export::{Classifier, ExportError, NewHead, TokenRows, export, export_files},
     folder::{Folder, FolderError},
     generate::{Completion, Ending, Generator, Piece, Sampling},
+    input_adapters::with_fixed_sides,
     linear_probe::{LinearProbe, StandardizedHead},
     load::LanguageError,
     objective::LanguageModel,

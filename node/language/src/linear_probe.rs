@@ -116,12 +116,9 @@ impl LinearProbe {
         let given = spec.linear_probe.clone().filter(LinearHead::is_measured);
         let tokens = given.as_ref().map_or_else(|| model.frequent_tokens(), |it| it.tokens.clone());
         let frozen = Frozen::new(model, state, tokens);
-        let measured = given.or_else(|| frozen.measured_head()).ok_or_else(|| {
-            let path = folder.path.display();
-            LanguageError::Task(format!(
-                "{path} gives hidden states that are not finite; check its weights"
-            ))
-        })?;
+        let measured = given
+            .or_else(|| frozen.measured_head())
+            .ok_or_else(|| LanguageError::NotFinite(folder.path.clone()))?;
         let goal: Arc<dyn Goal> = match spec.task.predicts() {
             true => Arc::new(NextTokens::new(folder.config.hidden, &measured)),
             false => Arc::new(Classes::new(dataset)),
@@ -146,6 +143,11 @@ impl LinearProbe {
     /// What its parameters mean.
     pub fn head(&self) -> &StandardizedHead {
         &self.head
+    }
+
+    /// Whether its model is a decoder that no earlier run has given a head for these classes.
+    pub fn is_on_new_decoder(&self) -> bool {
+        self.earlier.is_none() && self.head.is_of_decoder()
     }
 
     fn softmax(&self, train: Table) -> TableModel {

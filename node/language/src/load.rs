@@ -1,6 +1,7 @@
 //! Decides which tensors of a folder are trained and which are frozen, and makes the head.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::path::PathBuf;
 use std::sync::{Arc, Mutex};
 
 use candle_core::{Device, Tensor};
@@ -10,6 +11,7 @@ use thiserror::Error;
 use super::config::Config;
 use super::conversation::Conversations;
 use super::folder::{Folder, FolderError};
+use super::input_adapters::{self, Adapted};
 use super::model;
 use super::packed::Packed;
 use crate::spec::{CHAT_TOKENS, Head, LanguageSpec, LanguageTask, TOKENS};
@@ -32,6 +34,9 @@ pub enum LanguageError {
     /// The task does not fit the model or the data, such as texts without labels for classification.
     #[error("{0}")]
     Task(String),
+    /// The model in this folder computes hidden states that are not finite.
+    #[error("{} gives hidden states that are not finite; check its weights", .0.display())]
+    NotFinite(PathBuf),
     /// The tokenizer makes too few tokens of a row.
     #[error("row {0} (counted from 0) has too few tokens to learn from; take it out")]
     Short(usize),
@@ -106,6 +111,8 @@ struct TensorEntry {
     shape: Vec<usize>,
     /// Its name in the weights files, if they contain it. Otherwise it starts at zero, or it is an adapter's random half.
     source: Option<String>,
+    /// Its values, if the run has them: the fixed side of an adapter along the inputs.
+    given: Option<Vec<f32>>,
 }
 
 impl Core {
@@ -120,9 +127,9 @@ impl Core {
         check(&config, spec, dataset)?;
         let words = words(spec, dataset, &config)?;
         let origin = HeadOrigin::find(folder, spec, dataset);
-        let mut entries = entries(folder, spec, dataset.classes, &origin);
+        let mut entries = entries(folder, spec, dataset.classes, &origin)?;
         let pattern = pattern(spec)?;
-        let head_only = spec.train.is_none() && spec.lora > 0;
+        let head_only = spec.train.is_none() && (spec.lora > 0 || spec.input_adapters.is_some());
         let is_adapter = |entry: &TensorEntry| entry.name.contains(".lora_");
         let is_named = |entry: &TensorEntry| pattern.is_match(&entry.stored);
         // An expression that names some adapters means these, with both their matrices. Otherwise there are adapters in
@@ -138,7 +145,8 @@ impl Core {
         }
         let is_trained = |entry: &TensorEntry| {
             let head = entry.name.starts_with("classifier.");
-            is_adapter(entry) || if head_only { head } else { is_named(entry) }
+            entry.given.is_none()
+                && (is_adapter(entry) || if head_only { head } else { is_named(entry) })
         };
         let mut tensors = Vec::new();
         let mut trained = Vec::new();
@@ -158,7 +166,10 @@ impl Core {
             let values = |out: &mut Vec<f32>| match &entry.source {
                 Some(source) => folder.values(source, &entry.shape, out),
                 None => {
-                    out.resize(out.len() + len, 0.0);
+                    match &entry.given {
+                        Some(given) => out.extend(given),
+                        None => out.resize(out.len() + len, 0.0),
+                    }
                     Ok(())
                 }
             };
@@ -393,40 +404,60 @@ fn entries(
     spec: &LanguageSpec,
     classes: usize,
     origin: &HeadOrigin,
-) -> Vec<TensorEntry> {
+) -> Result<Vec<TensorEntry>, LanguageError> {
     let config = &folder.config;
     let mut entries = Vec::new();
     for (name, shape) in crate::recipe::tensors(config) {
         let plain = format!("{}{name}", folder.prefix);
         let stored = folder.stored_name(&name).unwrap_or(plain);
-        entries.push(TensorEntry { name, source: Some(stored.clone()), stored, shape });
+        entries.push(TensorEntry {
+            name,
+            source: Some(stored.clone()),
+            stored,
+            shape,
+            given: None,
+        });
     }
     if has_classifier(config, spec) {
         for (part, shape) in [("weight", vec![classes, config.hidden]), ("bias", vec![classes])] {
             let name = format!("classifier.{part}");
             let source = (*origin == HeadOrigin::Folder).then(|| exported_name(folder, part));
-            entries.push(TensorEntry { stored: name.clone(), name, shape, source });
+            entries.push(TensorEntry { stored: name.clone(), name, shape, source, given: None });
         }
     }
     if spec.lora > 0 {
-        let rank = usize::from(spec.lora);
         for name in crate::recipe::adapted(config) {
-            let matrix = entries.iter().find(|entry| entry.name == format!("{name}.weight"));
-            let matrix = matrix.expect("adapters are for the model's own matrices");
-            let (outputs, inputs) = (matrix.shape[0], matrix.shape[1]);
-            let stored = matrix.stored.trim_end_matches(".weight").to_owned();
-            for (part, shape) in [("lora_A", [rank, inputs]), ("lora_B", [outputs, rank])] {
-                entries.push(TensorEntry {
-                    name: format!("{name}.{part}.weight"),
-                    stored: format!("{stored}.{part}.weight"),
-                    shape: shape.to_vec(),
-                    source: None,
-                });
-            }
+            entries.extend(adapter(&entries, &name, spec.lora.into(), None));
+        }
+    }
+    if let Some(adapters) = &spec.input_adapters {
+        for Adapted { name, direction } in input_adapters::adapted(folder, adapters)? {
+            entries.extend(adapter(&entries, &name, 1, Some(direction)));
         }
     }
     entries.sort_by(|a, b| a.stored.cmp(&b.stored));
-    entries
+    Ok(entries)
+}
+
+/// Both sides of an adapter for the matrix with this `name`. The first one may be `fixed`.
+fn adapter(
+    entries: &[TensorEntry],
+    name: &str,
+    rank: usize,
+    fixed: Option<Vec<f32>>,
+) -> [TensorEntry; 2] {
+    let matrix = entries.iter().find(|entry| entry.name == format!("{name}.weight"));
+    let matrix = matrix.expect("adapters are for the model's own matrices");
+    let (outputs, inputs) = (matrix.shape[0], matrix.shape[1]);
+    let stored = matrix.stored.trim_end_matches(".weight");
+    let side = |part: &str, shape, given| TensorEntry {
+        name: format!("{name}.{part}.weight"),
+        stored: format!("{stored}.{part}.weight"),
+        shape,
+        source: None,
+        given,
+    };
+    [side("lora_A", vec![rank, inputs], fixed), side("lora_B", vec![outputs, rank], None)]
 }
 
 fn pattern(spec: &LanguageSpec) -> Result<Regex, LanguageError> {

@@ -14,16 +14,17 @@ use rumormill_model::objective::{Confusion, Evaluation, Objective, Scratch, Spli
 use rumormill_model::params::{End, Mark, State, TensorSpec, Update};
 
 use self::passes::{PASS_TOKENS, Pass, Passes, Rows};
-use super::data::{Texts, Tokens};
+use super::data::{CACHE_LEN_MAX, Texts, Tokens};
 use super::folder::Folder;
-use super::kernel;
 use super::load::{Core, LanguageError};
 use super::view::{self, Source, WeightView};
+use super::{input_adapters, kernel};
 use crate::spec::{LanguageSpec, LanguageTask};
 
 pub(super) mod backward;
 mod frozen;
 mod heads;
+pub(crate) mod inputs;
 #[cfg(test)]
 pub(super) mod inspect;
 pub(crate) mod next_token;
@@ -91,7 +92,7 @@ impl LanguageModel {
         LanguageModel::on(Device::Cpu, folder, spec, dataset)
     }
 
-    /// Like [`LanguageModel::new`], but on a device.
+    /// Like [`LanguageModel::new`], but on a device. If `spec` has adapters without directions, these are measured.
     ///
     /// # Errors
     /// As for [`LanguageModel::new`], or if the device cannot be used.
@@ -101,7 +102,11 @@ impl LanguageModel {
         spec: &LanguageSpec,
         dataset: &Dataset,
     ) -> Result<LanguageModel, LanguageError> {
-        let core = Core::new(folder, spec, dataset, crate::device::open(device)?)?;
+        let mut spec = spec.clone();
+        if spec.input_adapters.as_ref().is_some_and(|it| it.directions.is_empty()) {
+            spec.input_adapters = Some(input_adapters::measure(folder, &spec, dataset)?);
+        }
+        let core = Core::new(folder, &spec, dataset, crate::device::open(device)?)?;
         #[cfg(feature = "cuda")]
         {
             let (head, heads) = (core.config.head, core.config.heads);
@@ -110,6 +115,11 @@ impl LanguageModel {
         }
         let texts = Texts::new(dataset, &folder.tokenizer, &core)?;
         Ok(LanguageModel { core: Arc::new(core), texts: Arc::new(texts), known: Mutex::default() })
+    }
+
+    /// Its settings, with what it has measured.
+    pub fn spec(&self) -> &LanguageSpec {
+        &self.core.spec
     }
 
     /// Whether a state has the trained tensors of this model.
@@ -366,6 +376,15 @@ impl Objective for LanguageModel {
         }
     }
 
+    /// The states of all training tokens before the first trained layer.
+    fn cache_memory(&self) -> usize {
+        if self.core.depth == 0 || self.core.keeps_vectors() {
+            return 0;
+        }
+        let tokens: usize = self.texts.train.sequences.iter().map(|row| row.len()).sum();
+        (tokens * self.core.config.hidden * size_of::<f32>()).min(CACHE_LEN_MAX)
+    }
+
     fn fixed_hash(&self) -> Option<[u8; 32]> {
         Some(self.core.fixed_hash)
     }
@@ -391,6 +410,12 @@ impl Objective for LanguageModel {
 
     fn notes(&self) -> Vec<String> {
         let (trained, all) = self.parameters();
-        [vec![format!("{trained} of {all} parameters are trained")], self.notes_on_data()].concat()
+        let mut note = format!("{trained} of {all} parameters are trained");
+        if self.core.spec.input_adapters.is_some() {
+            let layers = self.core.config.layers - self.core.depth;
+            note +=
+                &format!(": adapters of rank one along the inputs of the upper {layers} layers");
+        }
+        [vec![note], self.notes_on_data()].concat()
     }
 }

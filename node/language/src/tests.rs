@@ -32,6 +32,7 @@ mod device;
 mod folder;
 mod generate;
 mod gguf;
+mod input_adapters;
 mod linear_probe;
 mod losses;
 mod published;

@@ -37,6 +37,7 @@ pub(super) fn model(
     match named {
         ModelSpec::Language(mut spec) => {
             let is_open = args.language.lora.is_none()
+                && args.language.stages.is_none()
                 && spec.train.is_none()
                 && args.step == StepChoice::Auto;
             if is_open && args.is_spsa() && spec.allows_linear_probe() {
@@ -181,6 +182,12 @@ impl Length {
                 LanguageTask::Chat => 16,
                 LanguageTask::Causal => 8,
             },
+            // The three members of a slot split a quarter of these rows.
+            ModelSpec::Language(language) if spec.has_input_adapters() => match language.task {
+                LanguageTask::Classify => 96,
+                LanguageTask::Chat => 48,
+                LanguageTask::Causal => 12,
+            },
             // Within minutes, many small steps teach more than few large ones.
             ModelSpec::Language(_) if args.rounds.is_none() && !has_reward => 16,
             ModelSpec::Language(_) => 64,
@@ -202,6 +209,7 @@ impl Length {
             // Their hidden states are computed once.
             _ if spec.is_linear_probe() => (rows / 10).min(256),
             // They cost a forward pass per height.
+            _ if spec.has_input_adapters() => (rows / 5).min(batch as usize),
             ModelSpec::Language(_) | ModelSpec::Program { .. } => {
                 (rows / 5).min(8 * batch as usize)
             }

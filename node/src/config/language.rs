@@ -12,21 +12,21 @@ use rumormill::model::objective::language::{
     ANSWER, Head, LanguageSpec, LanguageTask, SAMPLES, parse_labels,
 };
 use rumormill::model::objective::reward::Reward;
-use rumormill::model::objective::{ModelSpec, Objective};
+use rumormill::model::objective::{InputAdapters, LinearHead, ModelSpec, Objective};
 use rumormill::model::params::State;
 use rumormill::run::manifest::Manifest;
 
 #[cfg(feature = "language")]
 use rumormill::data::{Features, conversation::Example};
 #[cfg(feature = "language")]
-use rumormill_language::LinearProbe;
+use rumormill_language::{LanguageModel, LinearProbe};
 #[cfg(feature = "language")]
 use std::sync::Arc;
 
 use crate::config::inputs::Inputs;
 #[cfg(feature = "language")]
 use crate::config::scorer::{Absent, RewardProgram, reward};
-use crate::console::usage;
+use crate::console::{refuse_if, usage};
 
 /// Opens what is at a path of this machine.
 pub fn look(path: &Path) -> std::io::Result<Found> {
@@ -48,6 +48,20 @@ pub(crate) fn look_for(run: &Manifest) -> fn(&Path) -> std::io::Result<Found> {
     if run.ruleset().delta_tables { look } else { look_past_delta_log }
 }
 
+/// What SPSA trains in a language model.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, serde::Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum Stages {
+    /// A linear head on the last hidden state.
+    Head,
+    /// Adapters along the inputs of the upper layers.
+    Adapters,
+    /// The adapters, and then the head in a second run.
+    Both,
+}
+
+rumormill::base::named!(Stages, "choice of stages");
+
 /// How a pretrained model is trained.
 #[derive(Clone, Debug, Default, PartialEq, clap::Args)]
 pub struct LanguageArgs {
@@ -57,9 +71,13 @@ pub struct LanguageArgs {
     pub train: Option<String>,
     /// Rank of the low-rank adapters on the attention's queries and values (0: no adapters) [default: 2 for a folder with more
     /// than 16 MB of weights, unless --train or --step is given; otherwise 0]. Without these three flags,
-    /// --method spsa trains only a linear head
+    /// --method spsa follows --stages
     #[arg(long, value_name = "RANK")]
     pub lora: Option<u16>,
+    /// What --method spsa trains: head (a linear head on the last hidden state), adapters (along the inputs of a decoder's upper
+    /// layers), both (`local` runs one after the other) [default: head; both if --seconds leaves `local` the time for a decoder's classes]
+    #[arg(long, requires = "weights", conflicts_with_all = ["train", "lora", "reward"])]
+    pub stages: Option<Stages>,
     /// How an encoder's vector becomes a class: linear, prototype (cosines to the labels' words), both. Labels that are
     /// numbers have no words without --labels, and both means linear then
     #[arg(long, default_value = "both")]
@@ -94,6 +112,10 @@ impl LanguageArgs {
         if inputs.weights.is_none() {
             return Ok(None);
         }
+        refuse_if(
+            self.stages == Some(Stages::Both),
+            "--stages both is only for `local`; run --stages adapters --export FOLDER, and then --weights FOLDER",
+        )?;
         let data = &*inputs.data;
         let plain = format_of(Path::new(data)) == Some(FileFormat::Plain);
         let task = match task {
@@ -118,6 +140,9 @@ impl LanguageArgs {
                 reward,
                 samples: self.samples,
                 answer: self.answer_tokens,
+                linear_probe: (self.stages == Some(Stages::Head)).then(LinearHead::default),
+                input_adapters: (self.stages == Some(Stages::Adapters))
+                    .then(InputAdapters::default),
                 ..LanguageSpec::new(task)
             };
             spec.check().map(|()| spec)
@@ -158,9 +183,7 @@ pub fn objective(
         return Ok(Arc::new(LinearProbe::new(device, &folder, spec, dataset)?));
     }
     let Some(reward) = &spec.reward else {
-        return Ok(Arc::new(rumormill_language::LanguageModel::on(
-            device, &folder, spec, dataset,
-        )?));
+        return Ok(Arc::new(LanguageModel::on(device, &folder, spec, dataset)?));
     };
     let program: Option<Arc<dyn rumormill_language::Scorer>> = match (reward, &inputs.reward) {
         // Commands that only look at a run need no scorer. A node has checked that it has one.
@@ -183,11 +206,25 @@ pub fn objective(
 /// Adds to a new run's model what its `objective` has measured for all members.
 #[cfg(feature = "language")]
 pub(super) fn complete(spec: &mut ModelSpec, objective: &dyn Objective) {
-    if let ModelSpec::Language(spec) = spec
-        && let Some(probe) = (objective as &dyn std::any::Any).downcast_ref::<LinearProbe>()
-    {
+    let ModelSpec::Language(spec) = spec else { return };
+    let objective = objective as &dyn std::any::Any;
+    if let Some(probe) = objective.downcast_ref::<LinearProbe>() {
         spec.linear_probe = Some(probe.head().measured().clone());
+    } else if let Some(model) = objective.downcast_ref::<LanguageModel>() {
+        spec.input_adapters.clone_from(&model.spec().input_adapters);
     }
+}
+
+/// Whether `objective` is a linear head on a decoder that has none for these classes yet.
+#[cfg(feature = "language")]
+pub(crate) fn is_head_on_new_decoder(objective: &dyn Objective) -> bool {
+    (objective as &dyn std::any::Any).downcast_ref().is_some_and(LinearProbe::is_on_new_decoder)
+}
+
+/// This build has no language models.
+#[cfg(not(feature = "language"))]
+pub(crate) fn is_head_on_new_decoder(_: &dyn Objective) -> bool {
+    false
 }
 
 /// This build has no language models.
@@ -215,6 +252,7 @@ pub fn export(
     use anyhow::Context;
     use rumormill_language::{
         Folder, NewHead, StandardizedHead, Trained, adapter_files, export, export_files,
+        with_fixed_sides,
     };
 
     use crate::storage::file::{write_atomically, write_atomically_with};
@@ -228,6 +266,9 @@ pub fn export(
     let base = crate::config::hub::base_name(path);
     let path = &crate::config::hub::located(path)?;
     let folder = Folder::read(path, &look)?;
+    let whole = spec.input_adapters.as_ref().map(|it| with_fixed_sides(&folder, it, state));
+    let whole = whole.transpose()?;
+    let state = whole.as_ref().unwrap_or(state);
     let adapter = adapter_files(&folder, state, &base)?;
     let foreign = || format!("the trained model does not belong to {}", path.display());
     // The classifier follows from the labels and their words, not from the rows.
@@ -237,9 +278,9 @@ pub fn export(
             Some(head.exported(state).with_context(foreign)?)
         }
         (LanguageTask::Causal | LanguageTask::Chat, None) => None,
+        _ if whole.is_some() => None,
         (LanguageTask::Classify, None) => {
-            let model =
-                rumormill_language::LanguageModel::new(&folder, spec, &dataset.first_rows())?;
+            let model = LanguageModel::new(&folder, spec, &dataset.first_rows())?;
             anyhow::ensure!(model.has(state), foreign());
             model.classifier_at(state).map(NewHead::Classes)
         }
@@ -249,7 +290,8 @@ pub fn export(
     if !adapter.is_empty() {
         std::fs::create_dir(out.join("adapter"))?;
         adapter.iter().try_for_each(|(name, bytes)| write(&format!("adapter/{name}"), bytes))?;
-        if folder.is_gguf() {
+        // A linear head follows adapters along the inputs, and needs the whole model.
+        if folder.is_gguf() && whole.is_none() {
             return Ok(());
         }
     }
@@ -283,7 +325,7 @@ pub fn export(
         write("chat_template.jinja", template.as_bytes())?;
     }
     if spec.task == LanguageTask::Classify {
-        let model = LanguageSpec { linear_probe: None, ..spec.clone() }.to_string();
+        let model = spec.unmeasured().to_string();
         let trained = Trained { model, labels: dataset.class_names.clone() };
         write(Trained::FILE, serde_json::to_string_pretty(&trained)?.as_bytes())?;
     }

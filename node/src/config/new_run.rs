@@ -31,6 +31,7 @@ use crate::config::prepared::{EVALUATION_SHARE, Loaded, Prepared, cores, model, 
 use crate::config::run_args::RunArgs;
 use crate::config::task::TrainingTask;
 use crate::config::{language, method, program, spsa};
+use crate::console::refuse_if;
 use crate::storage::exported::Exported;
 use crate::storage::warm;
 
@@ -42,10 +43,6 @@ const START_AND_END_S: f64 = 0.3;
 
 /// The work that is under way when the time is up takes as long as this number of gradients. Measured with `cnn` and MiniLM.
 const LAST_GRADIENTS: f64 = 4.0;
-
-/// The first learning rate of a linear probe. Its features are standardized, so it needs no trials.
-/// In a simulation on the hidden states of SST-2 and TREC, rates from 0.1 to 0.4 ended alike.
-const LINEAR_PROBE_STEP: f64 = 0.15;
 
 /// A single timing that is shorter than this, in seconds, is too noisy for an announcement.
 const RETIMED_S: f64 = 0.1;
@@ -72,6 +69,10 @@ impl RunArgs {
         {
             ensure!(!is_zero, "{flag} is 0, must be at least 1");
         }
+        refuse_if(
+            self.language.stages.is_some() && !self.is_spsa(),
+            "--stages says what SPSA trains; add --method spsa, or leave it out",
+        )?;
         if let Some(session) = &self.inputs.session {
             return self.prepare_script(founders, session);
         }
@@ -171,7 +172,7 @@ impl RunArgs {
             take_local_steps(run, &paced, fitting)?;
         }
         let search_s = limit_s.map_or(f64::INFINITY, |limit_s| SEARCH_SHARE * limit_s);
-        let is_linear_probe = run.spec.is_linear_probe();
+        let known_step = spsa::known_step(run).filter(|_| self.step == StepChoice::Auto);
         let mut range_test = range_test(run, gradient)?;
         // A trial has a forward pass more than a step.
         let trial_s = 1.4 * round_s(&run.spec, run.measuring_s, 1)
@@ -186,10 +187,9 @@ impl RunArgs {
         let (exponent, step) = busy("searching a learning rate", || {
             let exponent =
                 run.manifest.has_local_steps().then(|| range_test.scale_exponent(Round(0)));
-            let step = match self.step {
+            let step = match known_step.map_or(self.step, StepChoice::Size) {
                 StepChoice::Size(size) if size < 256.0 => size,
                 StepChoice::Size(size) => bail!("--step is {size}, must be below 256"),
-                StepChoice::Auto if is_linear_probe => LINEAR_PROBE_STEP,
                 StepChoice::Auto if searches || self.inputs.reward.is_some() => range_test
                     .step_with(|trial| {
                         progress::report("the trials", trial as usize - 1, TRIALS as usize);
@@ -324,7 +324,8 @@ impl RunArgs {
                 slots_per_round,
                 redundancy,
                 staleness: self.staleness.unwrap_or(template.subspace.staleness),
-                step_auto: self.step == StepChoice::Auto,
+                // So few rounds show too little of the way to the optimum.
+                step_auto: self.step == StepChoice::Auto && !spec.has_input_adapters(),
                 selection,
                 window: self.window,
                 audit_permille,

@@ -17,6 +17,17 @@ use crate::console::refuse_if;
 /// The defense and the learning rate need some heights to act.
 const ROUNDS_WANTED: f64 = 48.0;
 
+/// The probes of a record for adapters along the inputs. Half an hour then has about a hundred rounds.
+const ADAPTER_PROBES: u32 = 24;
+
+/// Their learning rate for each direction of a round. The signal and the noise of a run then depend
+/// only on the number of all its probes. The inputs are scaled, so it needs no trials.
+const ADAPTER_STEP_PER_DIRECTION: f64 = 0.0008;
+
+/// The first learning rate of a linear probe. Its features are standardized, so it needs no trials.
+/// In a simulation on the hidden states of SST-2 and TREC, rates from 0.1 to 0.4 ended alike.
+const LINEAR_PROBE_STEP: f64 = 0.15;
+
 /// A shorter record would not be clipped.
 pub(super) const PROBES_MIN: u16 = 8;
 
@@ -37,7 +48,8 @@ impl RunArgs {
         let row_s = size::modelled_row_s(&**run.task.objective()?);
         // A linear probe's time goes into the hidden states of new rows. Fewer probes would only waste these.
         let all = run.spec.is_linear_probe().then(|| u16::try_from(slots).unwrap_or(u16::MAX));
-        let settings = size::settings(&run.manifest, row_s, self.probes.or(all));
+        let few = run.spec.has_input_adapters().then(|| slots.min(ADAPTER_PROBES) as u16);
+        let settings = size::settings(&run.manifest, row_s, self.probes.or(all).or(few));
         let width = match run.spec.is_users() {
             true => tried_width(run, settings.rows, self.probe_width)?,
             // The node's own models compute with 32 bits.
@@ -60,6 +72,16 @@ impl RunArgs {
             run.measuring_s *= f64::from(settings.probes) / usual;
         }
     }
+}
+
+/// The first learning rate of a run that needs no trials for it.
+pub(super) fn known_step(run: &Prepared) -> Option<f64> {
+    if run.spec.is_linear_probe() {
+        return Some(LINEAR_PROBE_STEP);
+    }
+    let plan = RoundPlan::new(&run.manifest, run.manifest.founders.count(), None)?;
+    let step = ADAPTER_STEP_PER_DIRECTION * plan.table.directions() as f64;
+    run.spec.has_input_adapters().then_some(step.min(LINEAR_PROBE_STEP))
 }
 
 /// Whether each probe of a run is a pass through layers of a language model.

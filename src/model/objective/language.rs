@@ -18,8 +18,8 @@ use serde::Deserialize;
 use smart_default::SmartDefault;
 use thiserror::Error;
 
-use super::LinearHead;
 use super::reward::{Reward, RewardError};
+use super::{InputAdapters, LinearHead};
 use rumormill_base::names::UnknownName;
 
 /// The task on which a language model is trained.
@@ -87,6 +87,8 @@ pub struct LanguageSpec {
     pub answer: u32,
     /// With linear probing, only this head is trained, on the last hidden states.
     pub linear_probe: Option<LinearHead>,
+    /// If there are any, only the free sides of these adapters are trained.
+    pub input_adapters: Option<InputAdapters>,
 }
 
 /// Default for the number of answers to each prompt.
@@ -101,8 +103,17 @@ pub const TOKENS: u32 = 128;
 /// Default for the maximum number of tokens that are read of a conversation.
 pub const CHAT_TOKENS: u32 = 512;
 
-/// What begins the last setting of a linear probe. Its value has thousands of digits, and is not shown.
-pub const LINEAR_PROBE: &str = ";probe=";
+/// What begins the last setting of a linear probe, and of adapters along the inputs.
+const LINEAR_PROBE: &str = ";probe=";
+const INPUT_ADAPTERS: &str = ";adapters=";
+
+/// Splits a model's name before what its run's creator has measured. That has thousands of digits,
+/// and is not shown.
+pub fn split_measured(name: &str) -> (&str, &str) {
+    let end = |key: &&str| Some(name.find(*key)? + key.len());
+    let end = [LINEAR_PROBE, INPUT_ADAPTERS].iter().filter_map(end).min();
+    end.map_or((name, ""), |end| (&name[..end - 1], &name[end..]))
+}
 
 /// The largest rank of an adapter.
 pub const LORA_MAX: u16 = 1024;
@@ -138,6 +149,11 @@ impl LanguageSpec {
             && self.train.is_none()
             && self.lora == 0
             && self.head != Head::Prototype
+    }
+
+    /// The same settings without a head or adapters that a run's creator has measured.
+    pub fn unmeasured(&self) -> LanguageSpec {
+        LanguageSpec { linear_probe: None, input_adapters: None, ..self.clone() }
     }
 
     /// Checks what the types do not ensure, so that the text form can be read back.
@@ -183,6 +199,14 @@ impl LanguageSpec {
         if self.linear_probe.is_some() && !self.allows_linear_probe() {
             return fail("probe", "does not go with train, lora, reward or head=prototype");
         }
+        if self.input_adapters.is_some()
+            && (self.linear_probe.is_some() || !self.allows_linear_probe())
+        {
+            return fail(
+                "adapters",
+                "does not go with probe, train, lora, reward or head=prototype",
+            );
+        }
         if self.reward.is_some() && self.task != LanguageTask::Chat {
             return fail("reward", "needs the task chat");
         }
@@ -227,6 +251,7 @@ impl FromStr for LanguageSpec {
             let fail =
                 |problem| LanguageSpecError::Setting { setting: setting.to_owned(), problem };
             let (key, value) = setting.split_once('=').ok_or_else(|| fail("has no value"))?;
+            let damaged = |problem| LanguageSpecError::Setting { setting: key.into(), problem };
             match key {
                 "head" => spec.head = value.parse()?,
                 "train" => spec.train = Some(value.to_owned()),
@@ -239,14 +264,11 @@ impl FromStr for LanguageSpec {
                 "reward" => spec.reward = Some(value.parse()?),
                 "samples" => spec.samples = value.parse().map_err(|_| fail("is no number"))?,
                 "answer" => spec.answer = value.parse().map_err(|_| fail("is no number"))?,
-                "probe" => {
-                    let fail =
-                        |problem| LanguageSpecError::Setting { setting: key.into(), problem };
-                    spec.linear_probe = Some(value.parse().map_err(fail)?);
-                }
+                "probe" => spec.linear_probe = Some(value.parse().map_err(damaged)?),
+                "adapters" => spec.input_adapters = Some(value.parse().map_err(damaged)?),
                 _ => {
                     return Err(fail(
-                        "is unknown; known are head, train, template, line, labels, lora, tokens, budget, reward, samples, answer and probe",
+                        "is unknown; known are head, train, template, line, labels, lora, tokens, budget, reward, samples, answer, probe and adapters",
                     ));
                 }
             }
@@ -290,6 +312,9 @@ impl fmt::Display for LanguageSpec {
         if let Some(head) = &self.linear_probe {
             write!(f, "{LINEAR_PROBE}{head}")?;
         }
+        if let Some(adapters) = &self.input_adapters {
+            write!(f, "{INPUT_ADAPTERS}{adapters}")?;
+        }
         Ok(())
     }
 }
@@ -307,6 +332,7 @@ mod tests {
             "classify;template=Question: {};line=;line=It asks for a",
             "classify;tokens=64;probe=3f804000",
             "causal;probe=3f804000,2,17",
+            "chat;adapters=3c007f81,3c0000",
             "chat;reward=regex:^[a-c]:;samples=4;answer=8",
             "chat;reward=command:0123456789abcdef:python3 score.py",
             "classify;head=linear;train=encoder.*|classifier.*;lora=8",

@@ -23,6 +23,7 @@ pub use crate::params::TensorSpec;
 mod batched;
 mod confusion;
 pub mod device;
+mod input_adapters;
 pub mod language;
 mod linear_head;
 pub mod reward;
@@ -32,6 +33,7 @@ mod table_model;
 
 pub use batched::{BatchedProbes, PageProbes};
 pub use confusion::Confusion;
+pub use input_adapters::{INPUT_NUMBERS_MAX, InputAdapters, InputDirection};
 pub use linear_head::{HEAD_TOKENS, LinearHead};
 pub use spec::{BLACK_BOX, CLIP, DEPTH_MAX, HIDDEN_MAX, ModelSpec, ModelSpecError, SCRIPT};
 pub use standardization::Standardization;

@@ -80,6 +80,11 @@ impl ModelSpec {
         matches!(self, ModelSpec::Language(spec) if spec.linear_probe.is_some())
     }
 
+    /// Whether adapters along the inputs of a language model's upper layers are trained.
+    pub fn has_input_adapters(&self) -> bool {
+        matches!(self, ModelSpec::Language(spec) if spec.input_adapters.is_some())
+    }
+
     /// Whether it is one of the small models for tables and images.
     pub fn is_built_in(&self) -> bool {
         !self.is_users() && !matches!(self, ModelSpec::Language(_))

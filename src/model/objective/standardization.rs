@@ -51,11 +51,12 @@ impl Standardization {
     }
 }
 
-fn narrow(value: f64) -> u16 {
+/// The nearest bfloat16.
+pub(super) fn narrow(value: f64) -> u16 {
     ((value as f32).to_bits().saturating_add(1 << 15) >> 16) as u16
 }
 
-fn widen(bits: u16) -> f32 {
+pub(super) fn widen(bits: u16) -> f32 {
     f32::from_bits(u32::from(bits) << 16)
 }
 

@@ -4,10 +4,10 @@ use std::collections::BTreeSet;
 
 use super::{Admission, DataMode, Founders, JSON_LEN_MAX, MODEL_LEN_MAX, Manifest, digest};
 use crate::consensus::roster::{FOUNDERS_MAX, ROSTER_LEN_MAX};
-use crate::model::objective::language::LINEAR_PROBE;
+use crate::model::objective::language::split_measured;
 
-/// The standardization of a linear probe has room for a hidden state of 16,384 numbers.
-const PROBE_LEN_MAX: usize = 1 << 17;
+/// Room for the standardization of a hidden state of 16,384 numbers, or for the directions of adapters.
+const MEASURED_LEN_MAX: usize = 1 << 17;
 
 /// Maximum number of rows on which a member measures in a round. Their numbers take 16 MiB.
 pub(super) const ROWS_MAX: u64 = 1 << 22;
@@ -50,10 +50,8 @@ impl Manifest {
             "must have rows, and finite numbers"
         );
         require!((1..=64).contains(&self.name.len()), "name", "must have 1 to 64 bytes");
-        let (settings, standardization) =
-            self.model.split_once(LINEAR_PROBE).unwrap_or((&self.model, ""));
-        for (len, most) in [(settings.len(), MODEL_LEN_MAX), (standardization.len(), PROBE_LEN_MAX)]
-        {
+        let (settings, measured) = split_measured(&self.model);
+        for (len, most) in [(settings.len(), MODEL_LEN_MAX), (measured.len(), MEASURED_LEN_MAX)] {
             require!(len <= most, "model", "has {len} bytes, at most {most}");
         }
         require!(

@@ -68,6 +68,10 @@ impl StandardizedHead {
         &self.measured
     }
 
+    pub(super) fn is_of_decoder(&self) -> bool {
+        self.level.is_some()
+    }
+
     pub(super) fn predicts_tokens(&self) -> bool {
         !self.measured.tokens.is_empty()
     }

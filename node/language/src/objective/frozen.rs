@@ -31,8 +31,7 @@ impl LanguageModel {
             train: Some(train.into()),
             lora: 0,
             budget: 0,
-            linear_probe: None,
-            ..spec.clone()
+            ..spec.unmeasured()
         };
         let model = LanguageModel::on(device, folder, &spec, dataset)?;
         let state = State::from_base(model.tensors(), model.base(0));

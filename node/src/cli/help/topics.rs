@@ -208,7 +208,7 @@ pub(super) const FLAG_GROUPS: [(&str, &str); 11] = [
     ),
     (
         "Pretrained language models",
-        "weights lora train head template labels tokens token-budget reward samples answer-tokens device",
+        "weights lora stages train head template labels tokens token-budget reward samples answer-tokens device",
     ),
     (
         "Baselines that average vectors",

@@ -102,6 +102,9 @@ pub(crate) struct LocalArgs {
     /// Print one JSON object, and nothing else, on stdout
     #[arg(long)]
     pub json: bool,
+    /// Whether a second run follows, for which this one only exports its model.
+    #[arg(skip)]
+    pub is_interim: bool,
     /// What to train.
     #[command(flatten)]
     pub run: RunArgs,

@@ -10,6 +10,7 @@ pub(crate) mod processes;
 pub(crate) mod report;
 mod results;
 mod scripts;
+mod stages;
 pub(crate) mod tasks;
 mod verdict;
 
@@ -85,7 +86,7 @@ impl Command for Local {
         if !args.algorithm.is_record_set() {
             baselines::run(args, topology, remote)
         } else if sessions.is_empty() {
-            train(args, topology, remote)
+            stages::run(args, topology, remote)
         } else {
             let networks = match &mut self.networks {
                 Some(networks) => networks,
@@ -96,14 +97,18 @@ impl Command for Local {
     }
 }
 
-/// Runs nodes that compute by themselves. Returns the exit code.
-fn train(args: &LocalArgs, topology: &Topology, remote: &Remote) -> Result<u8> {
+/// The plan for nodes that compute by themselves.
+fn new_plan(args: &LocalArgs, topology: &Topology) -> Result<LocalPlan> {
     let identities: Vec<Identity> =
         (0..topology.node_count()).map(|index| identity(args.run.seed(), index)).collect();
     let founders = Founders::Members(identities.iter().map(Identity::node_id).collect());
-    let mut plan = LocalPlan::new(args, topology, founders)?;
+    LocalPlan::new(args, topology, founders)
+}
+
+/// Runs nodes that compute by themselves. Returns the exit code.
+fn run_plan(mut plan: LocalPlan, remote: &Remote) -> Result<u8> {
     let prepared = &mut plan.prepared;
-    if args.baseline {
+    if plan.args.baseline {
         prepared.manifest.time_limit_ms = prepared.manifest.time_limit_ms.div_ceil(2);
     }
     // If a time limit has no room for all held-out rows, some suffice for the base model.
@@ -111,7 +116,7 @@ fn train(args: &LocalArgs, topology: &Topology, remote: &Remote) -> Result<u8> {
     let is_long = times.is_some_and(|(evaluation_s, limit_s)| evaluation_s > 0.02 * limit_s);
     let before = prepared.evaluate_base(if is_long { Split::Sample } else { Split::Test })?;
     prepared.set_baseline(&before);
-    let LocalPlan { args, prepared, .. } = &plan;
+    let LocalPlan { args, topology, prepared, .. } = &plan;
     check_faults(&plan)?;
     announce(&plan);
     let members = plan.members()?;
@@ -155,7 +160,9 @@ fn train(args: &LocalArgs, topology: &Topology, remote: &Remote) -> Result<u8> {
     summary.baseline_accuracy = baseline_accuracy;
     summary.loss.before = Some(before.loss);
     summary.verdict = Verdict::of(&plan, &summary.per_node, baseline);
-    if args.json {
+    if args.is_interim {
+        crate::console::write_stderr(&summary.to_text());
+    } else if args.json {
         crate::console::print(&(serde_json::to_string(&summary)? + "\n"))?;
         // The Python package reads stdout, and shows its user the rest.
         if args.run.inputs.program.is_some() || args.run.inputs.is_from_python() {
@@ -184,6 +191,7 @@ fn train(args: &LocalArgs, topology: &Topology, remote: &Remote) -> Result<u8> {
     let code = summary.exit_code();
     if let Some(verdict) = summary.verdict.as_ref()
         && !args.json
+        && !args.is_interim
     {
         crate::console::print(&format!("\n{verdict}"))?;
     }

@@ -51,7 +51,8 @@ impl Results {
         if !keeper.is_kept() && args.export.is_none() {
             say!("this model is large, so only --export FOLDER would keep it");
         }
-        let folder = if crate::script::is_trial() { None } else { keeper.new_folder() };
+        let has_name = !crate::script::is_trial() && !args.is_interim;
+        let folder = if has_name { keeper.new_folder() } else { None };
         Results { folder, keeper }
     }
 

@@ -86,10 +86,13 @@ fn in_model(args: &RunArgs, defaults: &RunArgs, file: &RunFile) -> Result<Option
             let head = if asked.head == Head::Both { ours.head } else { asked.head };
             let asked =
                 LanguageSpec { lora: args.language.lora.unwrap_or(ours.lora), head, ..asked };
-            let is_open = args.language.lora.is_none() && asked.allows_linear_probe();
+            let is_open = args.language.lora.is_none()
+                && args.language.stages.is_none()
+                && asked.allows_linear_probe();
             let name = |spec: &LanguageSpec| model_name(&spec.to_string());
-            let linear_probe = if is_open { ours.linear_probe.clone() } else { None };
-            let asked = LanguageSpec { linear_probe, ..asked };
+            let LanguageSpec { linear_probe, input_adapters, .. } =
+                if is_open { ours.clone() } else { asked.clone() };
+            let asked = LanguageSpec { linear_probe, input_adapters, ..asked };
             differs("weights with its flags", Some(name(&asked)), name(ours))
         }
         _ if args.language != defaults.language => {
