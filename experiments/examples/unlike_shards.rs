@@ -1,9 +1,11 @@
 //! Compares defenses of SPSA on unlike shards, and prints the runs as CSV:
 //! `cargo run --release --example unlike_shards -- NODES LIARS [FLAGS OF local]`.
 
+use std::sync::Arc;
+
 use anyhow::{Result, bail};
 use rayon::prelude::*;
-use rumormill::aggregation::{Aggregator, BlockValues, Limits, Rule};
+use rumormill::aggregation::{Aggregator, BlockValues, Limits, Monna};
 use rumormill::baselines::rule::VectorRule;
 use rumormill_node::LocalPlan;
 use rumormill_node::study::simulated;
@@ -62,13 +64,16 @@ impl Aggregator for Mixing {
 /// The accuracy of a run with these flags of `local`.
 fn accuracy(mut flags: Vec<String>, nodes: &str, defense: Defense) -> Result<f64> {
     flags.extend(["--method=spsa".into(), format!("--nodes={nodes}")]);
-    let rule: Option<&dyn Aggregator> = match defense {
+    let rule: Option<Arc<dyn Aggregator + Send>> = match defense {
         Defense::Ratings => None,
-        Defense::Clipping => Some(Rule::Mean.selection()),
-        Defense::Nearest => Some(Rule::Nna.selection()),
+        Defense::Clipping => {
+            flags.extend(["--selection=mean".into(), "--redundancy=3".into()]);
+            None
+        }
+        Defense::Nearest => Some(Arc::new(Monna)),
         Defense::Mixing => {
             flags.push(format!("--redundancy={nodes}"));
-            Some(&Mixing)
+            Some(Arc::new(Mixing))
         }
     };
     let mut plan = LocalPlan::from_flags(&flags, simulated::id, &[])?;

@@ -128,9 +128,13 @@ pub(crate) fn subject(model: &str, data: &str) -> String {
     }
 }
 
-/// A text for a CSV file. It controls no terminal, and begins with an apostrophe if a spreadsheet
-/// would compute it.
+/// A text for a CSV file. It controls no terminal, and has an apostrophe where a spreadsheet would
+/// compute it. In many countries, spreadsheets begin a new cell at each semicolon.
 pub(crate) fn spreadsheet_cell(cell: &str) -> String {
+    Vec::from_iter(cell.split(';').map(guarded)).join(";")
+}
+
+fn guarded(cell: &str) -> String {
     let rest = cell.trim_start().strip_prefix(['=', '+', '-', '@']);
     let is_formula = rest.is_some_and(|rest| rest.contains(char::is_alphanumeric))
         && cell.trim().parse::<f64>().is_err();

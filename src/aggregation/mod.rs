@@ -42,6 +42,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::base::id::Origin;
 
+pub use monna::Monna;
 pub use opposition::Opposition;
 pub use reputation::Reputation;
 pub use sums::{BlockValues, RoundRecords, RoundValues};

@@ -24,7 +24,7 @@ use super::{Aggregator, Choice, Momenta};
 const REPUTATION_MIN: f64 = 0.5;
 
 /// Momentum and nearest-neighbor averaging.
-pub(super) struct Monna;
+pub struct Monna;
 
 impl Aggregator for Monna {
     fn uses_window(&self) -> bool {

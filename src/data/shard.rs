@@ -10,6 +10,8 @@ use thiserror::Error;
 
 use rumormill_base::sample::KeyedRng;
 
+use crate::Table;
+
 const CONTEXT: &str = "rumormill v1 shard";
 
 /// How the training rows are distributed over the nodes.
@@ -144,6 +146,20 @@ impl Shards {
         }
         self.split(labels, nodes, seed).map(|mut shards| shards.swap_remove(node))
     }
+}
+
+/// What stands for the classes of a table's rows when they are dealt. Those of a regression are ten
+/// equally full ranges of its target.
+pub fn strata(table: &Table) -> Vec<u16> {
+    const RANGES: usize = 10;
+    if table.targets.is_empty() {
+        return table.labels.clone();
+    }
+    let mut sorted = table.targets.clone();
+    sorted.sort_by(f32::total_cmp);
+    let range =
+        |target: &f32| sorted.partition_point(|other| other < target) * RANGES / sorted.len();
+    table.targets.iter().map(|target| range(target) as u16).collect()
 }
 
 fn deal_evenly(rows: Vec<u32>, shards: &mut [Vec<u32>]) {
@@ -347,5 +363,17 @@ mod tests {
             assert!((exp(y) / y.exp() - 1.0).abs() < 1e-13, "{y}");
         }
         assert_eq!(exp(-1e9), 0.0);
+    }
+
+    #[test]
+    fn dirichlet_shards_of_a_regression_have_unlike_targets() {
+        let targets = Vec::from_iter((0..1000).map(|row| (row * 7 % 1000) as f32));
+        let features = crate::Features::Text(Vec::new());
+        let table = Table { features, labels: vec![0; 1000], targets };
+        let shards = Shards::Dirichlet(0.1).split(&strata(&table), 5, 1).unwrap();
+        let sum = |rows: &[u32]| rows.iter().map(|row| table.targets[*row as usize]).sum::<f32>();
+        let large = shards.iter().filter(|rows| rows.len() > 50);
+        let means = Vec::from_iter(large.map(|rows| sum(rows) / rows.len() as f32));
+        assert!(means.iter().any(|mean| (mean - 500.0).abs() > 150.0), "{means:?}");
     }
 }

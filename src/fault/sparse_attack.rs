@@ -51,7 +51,11 @@ impl ValueAttack {
             forged.into_iter().map(|value| value.clamp(-VALUE_MAX, VALUE_MAX) as f32).collect()
         };
         let values = match (&self.own, lie.kind) {
-            (Some(attack), _) => narrowed(attack.forge(&rows(), job.round)),
+            (Some(attack), _) => {
+                let first = (job.plan.fragment as u64) << 32;
+                let columns = Vec::from_iter(first..first + own.len() as u64);
+                narrowed(attack.forge(&rows(), job.round, &columns))
+            }
             _ if lie.is_adaptive() => {
                 narrowed(lie.adapt(&rows(), &widened(&own), self.faulty, moment))
             }

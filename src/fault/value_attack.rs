@@ -38,7 +38,10 @@ pub struct Measured {
 pub trait OwnAttack: Send + Sync {
     /// The numbers that a liar sends in a round. Each row of `honest` has what one honest member
     /// would send in its place, and the result is as long as a row.
-    fn forge(&self, honest: &[Vec<f64>], round: Round) -> Vec<f64>;
+    ///
+    /// `columns` has a number for the direction or the parameter of each column. Equal numbers mean
+    /// the same one, in all rounds and at all liars.
+    fn forge(&self, honest: &[Vec<f64>], round: Round, columns: &[u64]) -> Vec<f64>;
 }
 
 /// A lie about projected gradients, with all that it needs to know.
@@ -160,7 +163,11 @@ impl ValueAttack {
             let honest =
                 Vec::from_iter(self.simulated.iter().enumerate().map(|node| measure(Some(node))));
             return match &self.own {
-                Some(own) => own.forge(&honest, assignment.round),
+                Some(own) => {
+                    let column = |slot: &Slot| assignment.round.0 << 32 | u64::from(slot.0);
+                    let columns = Vec::from_iter(assignment.slots.iter().map(column));
+                    own.forge(&honest, assignment.round, &columns)
+                }
                 None => lie.adapt(&honest, &measure(None), self.faulty, moment),
             };
         }

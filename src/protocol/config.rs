@@ -84,6 +84,8 @@ pub struct Config {
     /// Number of calls of a black box that this node makes at once.
     #[default(1)]
     pub workers: usize,
+    /// Whether this node measures all its probes of a round at once. A user's attack needs them together.
+    pub measures_whole_records: bool,
     /// When gradient events happen.
     #[default(GradientClock::Auto)]
     pub clock: GradientClock,

@@ -44,6 +44,8 @@ pub struct Ruleset {
     /// With shards of one table, all members report the loss of the same rows. Otherwise, each
     /// takes rows of its own shard.
     pub common_validation: bool,
+    /// Dirichlet shards of a regression get ranges of its target. Otherwise, they differ only in size.
+    pub target_ranges: bool,
     /// All steps of a member count as they were taken: in its record's weight, in the run's step and in its credit.
     pub steps_as_taken: bool,
     /// The rules of the subspace method.
@@ -99,6 +101,7 @@ impl Ruleset {
         references: true,
         loss_anew_after_rollback: true,
         common_validation: true,
+        target_ranges: true,
         steps_as_taken: true,
         subspace: SubspaceRuleset {
             aggregator: Rule::selection,

@@ -146,7 +146,7 @@ impl fmt::Display for Awaited {
             Awaited::Voters => "the members that decide which updates count",
             Awaited::Round => "the next round",
             Awaited::LastSteps => "the run to take your script's last steps",
-            Awaited::RunEnd => "the end of the run",
+            Awaited::RunEnd => "the members to finish the run",
             Awaited::Progress => "the nodes to close a round or to agree on one",
             Awaited::LateMembers => "members that come late",
             Awaited::Handover => "the voters to agree that this node leaves",

@@ -173,6 +173,18 @@ fn the_readmes_study_finds_that_the_defense_holds() {
 }
 
 #[test]
+#[ignore = "processes: downloads a model, and takes long"]
+fn the_readmes_language_model_learns_from_forward_passes() {
+    let home = Home::empty();
+    let printed = run_all(&home, &commands_under("A language model from forward passes"));
+    assert!(
+        printed.contains("linear probing") && printed.contains("IDENTICAL: all 3"),
+        "{printed}"
+    );
+    assert!(home.path("tuned/model.safetensors").exists());
+}
+
+#[test]
 #[ignore = "processes: needs Python, and takes long"]
 fn the_readmes_script_trains_alone_and_with_a_friend() {
     let (home, lines) = (Home::empty(), commands_under("Your PyTorch script"));
@@ -211,7 +223,7 @@ fn the_readmes_friends_keep_their_rows_in_a_folder_that_has_another_run() {
 
 #[test]
 fn the_readme_has_no_command_without_a_test() {
-    assert_eq!(read("README.md").matches("```sh\n").count(), 7);
+    assert_eq!(read("README.md").matches("```sh\n").count(), 8);
 }
 
 type Row = BTreeMap<String, String>;

@@ -28,6 +28,14 @@ fn the_defense_holds_where_the_mean_fails_and_the_kept_command_repeats_the_study
     let page = read(&home, "first/report.html");
     assert!(page.contains("DEFENSE HOLDS") && page.contains("=&lt;i&gt;d"), "{page}");
     assert_eq!(page.matches("<svg").count(), 3);
+    for plot in ["graph", "curves", "attacks"] {
+        assert!(page.contains(&read(&home, &format!("first/{plot}.svg"))), "{plot}");
+    }
+    let curves = read(&home, "first/curves.csv");
+    assert!(
+        curves.lines().last().unwrap().starts_with("\"attacked, no defense\",32.0,"),
+        "{curves}"
+    );
     assert!(["<i>", "<script", "src=", "href="].iter().all(|text| !page.contains(text)), "{page}");
 
     fs::remove_file(home.path("g.edges")).unwrap();
@@ -89,6 +97,12 @@ fn flags_that_a_study_cannot_have_are_refused_before_it_writes() {
         ("--faulty 1:sybil", "--real"),
         ("--faulty 1:apart", "--method sparse"),
         ("--faulty 1:absent.py", "cannot read the attack absent.py"),
+        ("--rules absent.py", "cannot read the rule absent.py"),
+        ("--rules own.py --real", "only in the simulator"),
+        ("--rules own.py --method subspace", "needs --method spsa"),
+        ("--crash 1:20 --real", "need the simulator"),
+        ("--split 8:20-40", "all 8 nodes"),
+        ("-- python train.py", "with --program"),
         ("--nodes 1", "two nodes"),
         ("--max-cost nan", "--max-cost"),
         ("--dirichlet 0", "Dirichlet"),
@@ -98,6 +112,40 @@ fn flags_that_a_study_cannot_have_are_refused_before_it_writes() {
         assert!(said.lines().last().unwrap().contains(says), "{flags}: {said}");
     }
     assert!(!home.path("study").exists());
+}
+
+#[test]
+#[ignore = "longer: takes a few seconds"]
+fn the_verdict_says_if_an_attack_is_harmless_and_each_run_has_its_left_out_nodes() {
+    let home = Home::new();
+    let answer = answer(&home, "--nodes 7 --faulty 1:mimic --seeds 1", 0);
+    assert!(answer["reason"].to_string().contains("harmless even without a defense"), "{answer}");
+    for run in 0..4 {
+        assert_eq!(answer["scores"][run]["honest_left_out"], 0.0, "{answer}");
+    }
+}
+
+#[test]
+#[ignore = "longer: takes a few seconds"]
+fn runs_wait_for_crashed_and_split_nodes_that_return_and_stall_without_them() {
+    let home = Home::new();
+    let flags = "--nodes 4 --family complete --faulty 1:sign-flip --seeds 1";
+    for outages in ["--crash 2:20-50", "--split 2:20-50", "--crash @0:10-30 --split 1:50-70"] {
+        let answer = answer(&home, &format!("{flags} {outages}"), 0);
+        assert_eq!(answer["cases"][0]["end"], "finished", "{outages}: {answer}");
+        assert!(number(&answer["scores"][0]["min"]) > 0.8, "{outages}: {answer}");
+    }
+    let stalled = answer(&home, &format!("{flags} --crash 2:20"), 0);
+    assert!(stalled["reason"].to_string().contains("Even without faults, the run stalled"));
+}
+
+#[test]
+#[ignore = "longer: takes a few seconds"]
+fn lines_stay_short_with_many_liars() {
+    let flags = "--nodes 19 --faulty 6:sign-flip --seeds 1 --probes 16";
+    let ended = Home::new().run(&format!("{QUICK} {flags}"), 0);
+    assert!(ended.stderr.contains("(attacked 6:sign-flip, seed 1)"), "{}", ended.stderr);
+    assert!(ended.stdout.contains("The 6 faulty nodes had no weight in"), "{}", ended.stdout);
 }
 
 const OWN: &str = "--nodes 4 --faulty 1:own.py --seeds 1";
@@ -132,6 +180,94 @@ fn an_own_attack_sets_the_liars_numbers_and_its_mistakes_get_a_sentence() {
     }
     home.run("example", 0);
     answer(&home, "--nodes 4 --faulty 1:min_max.py --seeds 1 --real", 0);
+}
+
+/// An attack that fails unless it is called once for each liar and round, with all columns.
+const STRICT: &str = "calls = set()
+def attack(honest, round, **more):
+    assert (more['liar'], round) not in calls and more['liars'] == 2
+    assert honest.shape == (5, len(more['columns'])) and honest.shape[1] >= COLUMNS
+    assert more['same'].all() == (IS_SPARSE and any(liar == more['liar'] for liar, _ in calls))
+    calls.add((more['liar'], round))
+    return more['rng'].normal(size=honest.shape[1])";
+
+#[test]
+#[ignore = "tools: needs Python with NumPy"]
+fn an_attack_is_called_once_for_each_liar_and_round() {
+    let home = Home::new();
+    for (method, columns) in [("spsa", "24"), ("subspace --gradient probe", "24"), ("sparse", "4")]
+    {
+        let is_sparse = if method == "sparse" { "True" } else { "False" };
+        let source = STRICT.replace("COLUMNS", columns).replace("IS_SPARSE", is_sparse);
+        fs::write(home.path("own.py"), source).unwrap();
+        answer(&home, &format!("--nodes 7 --faulty 2:own.py --seeds 1 --method {method}"), 0);
+    }
+}
+
+#[test]
+#[ignore = "tools: needs Python with NumPy"]
+fn a_seed_repeats_a_random_attack_and_its_modules_belong_to_the_study() {
+    let home = Home::new();
+    let attack = "import numpy as np\nfrom strength import FACTOR\n\
+                  def attack(honest): return FACTOR * np.random.default_rng().normal(size=honest.shape[1])";
+    fs::write(home.path("random.py"), attack).unwrap();
+    fs::write(home.path("strength.py"), "FACTOR = 9").unwrap();
+    let line = format!("{QUICK} --nodes 4 --faulty 1:random.py --seeds 1 --out");
+    for folder in ["first", "second"] {
+        home.run(&format!("{line} {folder}"), 0);
+    }
+    assert_eq!(read(&home, "first/curves.csv"), read(&home, "second/curves.csv"));
+    fs::write(home.path("strength.py"), "FACTOR = 30").unwrap();
+    assert!(home.run(&format!("{line} first"), 2).stderr.contains("another source of an attack"));
+}
+
+#[test]
+#[ignore = "tools: needs Python with NumPy"]
+fn an_own_rule_sets_the_update_and_its_mistakes_get_a_sentence() {
+    let home = Home::new();
+    let flags = "--nodes 7 --faulty 2:largest-opposing --seeds 1 --rules";
+    let write = |body: &str| {
+        fs::write(home.path("own.py"), format!("def aggregate(values):\n    {body}\n")).unwrap();
+    };
+    for (body, more, says) in [
+        ("1 / 0", "", "has raised ZeroDivisionError in line 2"),
+        ("return values.mean(1)", "", "has returned the shape ("),
+        ("import time; time.sleep(999)", " --attack-timeout 1", "has not answered within 1 s"),
+    ] {
+        write(body);
+        let said = home.run(&format!("{QUICK} {flags} own.py --out same{more}"), 1).stderr;
+        assert!(said.contains(&format!("error: the rule own.py {says}")), "{body}: {said}");
+    }
+    home.run("example", 0);
+    // A random rule must not split the nodes.
+    write(
+        "import numpy; assert len(values) >= 5; return values.mean(0) * numpy.random.rand(values.shape[1])",
+    );
+    let all = home.run(&format!("{QUICK} {flags} trimmed_mean.py,own.py --json"), 0).json();
+    let [trimmed, mean] = [0, 1].map(|place| &all["variants"][place]);
+    assert!(trimmed["rule"] == "trimmed_mean.py" && mean["cases"][0]["end"] != "split", "{all}");
+    let attacked = |answer: &Value| number(&answer["scores"][2]["min"]);
+    assert!(attacked(trimmed) > 0.8 && attacked(mean) < 0.6, "{all}");
+
+    write(
+        "return -values.mean(0) if abs(values).max() > 50 * abs(values).mean(1).min() else values.mean(0)",
+    );
+    let harmful = answer(&home, "--nodes 4 --faulty 1:zero --seeds 1 --rules own.py", 0);
+    assert!(harmful["reason"].to_string().contains("The defense did harm"), "{harmful}");
+}
+
+#[test]
+#[ignore = "tools: needs Python with NumPy"]
+fn the_examples_of_a_model_an_attack_and_a_rule_make_a_study() {
+    let home = Home::empty();
+    home.run("example", 0);
+    let mut command = home.command(
+        "study --nodes 4 --rounds 16 --probes 16 --seeds 1 --faulty 1:min_max.py --rules nna,trimmed_mean.py --json",
+    );
+    command.env("PYTHONPATH", concat!(env!("CARGO_MANIFEST_DIR"), "/../node/python/src"));
+    let ended = Running::start(command.args(["--program", "python3 spirals.py"])).end();
+    assert!(ended.code == 0 && ended.json()["runs"] == 7, "{ended:#?}");
+    assert!(read(&home, "study/settings.json").contains("\"spirals.py\":"));
 }
 
 #[test]

@@ -279,8 +279,8 @@ fn graphs_that_cannot_train_are_refused() {
     graph(&["--topology", &nothing], 1, &["nothing.edges"]);
     let broken = file("broken.json", r#"{"nodes": ["a", "b"], "edges": [[0, 7, null]]}"#);
     graph(&["--topology", &broken], 1, &["broken.json", "line 1", "node 7"]);
-    let looped = file("loop.edges", "a b\nb b\n");
-    graph(&["--topology", &looped], 1, &["loop.edges", "line 2", "self-loop"]);
+    let backwards = file("rate.edges", "a b\nb c -1\n");
+    graph(&["--topology", &backwards], 1, &["rate.edges", "line 2", "above 0"]);
     graph(&["--topology", "/absent/graph.json"], 1, &["/absent/graph.json", "topology generate"]);
     let triangle = file("triangle.edges", "a b\nb c\nc a\n");
     graph(

@@ -31,7 +31,7 @@ fn attendance(network: &Network, member: u16) -> MemberAttendance {
 fn ratings_find_a_clique_that_momenta_do_not_show() {
     let mut plan = plan(&format!("{SEVEN} --probes 96 --faulty 2:clique"));
     let rated = finished(&plan, |_| ());
-    plan.prepared.manifest.subspace.overrides.rule = Some(&Opposition);
+    plan.prepared.manifest.subspace.overrides.rule = Some(Arc::new(Opposition));
     let unrated = finished(&plan, |_| ());
     let scores = [&rated, &unrated].map(accuracy);
     assert!(scores[0] > scores[1] + 0.03, "{scores:?}");
@@ -139,7 +139,7 @@ fn honest_members_count_while_a_tiny_model_overfits() {
 struct Interlude;
 
 impl OwnAttack for Interlude {
-    fn forge(&self, honest: &[Vec<f64>], round: Round) -> Vec<f64> {
+    fn forge(&self, honest: &[Vec<f64>], round: Round, _: &[u64]) -> Vec<f64> {
         let sign = if (80..160).contains(&round.0) { -1.0 } else { 1.0 };
         honest[0].iter().map(|value| sign * value).collect()
     }

@@ -207,7 +207,9 @@ fn adapters_and_then_a_head_leave_one_export_and_one_summary() {
     let flags = on_running_text(&home) + " --rounds 8";
     let ran = home.run(&format!("local {flags} --nodes 2 --stages both --export tuned --json"), 0);
     assert_eq!(ran.json()["passes"]["backward"], 0);
-    for said in ["along the inputs of the upper", "on the model with its adapters", "linear probing"] {
+    for said in
+        ["along the inputs of the upper", "on the model with its adapters", "linear probing"]
+    {
         assert!(ran.stderr.contains(said), "{}", ran.stderr);
     }
     assert!(home.path("tuned/model.safetensors").exists());

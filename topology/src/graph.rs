@@ -19,6 +19,8 @@ pub struct Topology {
     graph: UnGraph<String, Attributes>,
     /// Sorted by `(a, b)`, `a < b`, no pair twice, attributes within their ranges.
     edges: Vec<Edge>,
+    /// What the file shows for some nodes besides their names. Labels may repeat.
+    labels: BTreeMap<usize, String>,
 }
 
 /// An edge between the nodes `a < b`, with its known attributes.
@@ -94,6 +96,21 @@ impl Topology {
         &self.graph[NodeIndex::new(i)]
     }
 
+    /// What the graph's file shows for node `i` besides its name, such as a label in DOT.
+    pub fn label(&self, i: usize) -> Option<&str> {
+        self.labels.get(&i).map(String::as_str)
+    }
+
+    /// The same graph without the edges that lose all messages.
+    pub fn without_dead_edges(&self) -> Topology {
+        let edges = self.edges.iter().copied().filter(|edge| !edge.is_dead()).collect();
+        let graph = self.graph.filter_map(
+            |_, name| Some(name.clone()),
+            |edge, attributes| (!self.edges[edge.index()].is_dead()).then_some(*attributes),
+        );
+        Topology { graph, edges, labels: self.labels.clone() }
+    }
+
     /// The edges, sorted by `(a, b)` with `a < b`.
     pub fn edges(&self) -> &[Edge] {
         &self.edges
@@ -165,6 +182,11 @@ impl PartialEq for Topology {
 }
 
 impl Edge {
+    /// Whether it loses all messages, so that it joins nothing.
+    pub fn is_dead(&self) -> bool {
+        self.loss == Some(1.0)
+    }
+
     /// The attributes of the edge, without its ends.
     pub fn attributes(&self) -> Attributes {
         Attributes { rate: self.rate, latency_ms: self.latency_ms, loss: self.loss }
@@ -198,7 +220,7 @@ impl Attributes {
 /// Collects nodes and edges in any order and checks each one when it is added.
 ///
 /// Names are unique, not empty, free of control characters, and at most [`NAME_LEN_MAX`] bytes long. Self-loops are
-/// refused. An edge may be added twice, in either direction. The two are merged, with a warning. If both have the same
+/// left out, with a warning. An edge may be added twice, in either direction. The two are merged, with a warning. If both have the same
 /// attribute, its values must agree. The graph has at most [`NODES_MAX`] nodes and [`EDGES_MAX`] edges.
 #[derive(Debug, Default)]
 pub struct TopologyBuilder {
@@ -206,6 +228,10 @@ pub struct TopologyBuilder {
     indices: BTreeMap<String, usize>,
     edges: BTreeMap<(usize, usize), Attributes>,
     merged: Option<Merged>,
+    /// The first node that was joined to itself.
+    looped: Option<usize>,
+    /// See [`Topology::label`].
+    pub(crate) labels: BTreeMap<usize, String>,
     /// Whether a reader took a bare number at an edge as its rate. The user is then warned.
     pub(crate) has_bare_rates: bool,
     /// They become the rates of edges that have none.
@@ -326,7 +352,7 @@ impl TopologyBuilder {
     ///
     /// # Errors
     ///
-    /// If a node does not exist, the edge is a self-loop, an attribute is out of range or differs from that of the same
+    /// If a node does not exist, an attribute is out of range or differs from that of the same
     /// edge earlier, or there are too many edges. The builder is then unchanged.
     pub fn add_edge(
         &mut self,
@@ -341,7 +367,8 @@ impl TopologyBuilder {
         };
         let (name_from, name_to) = (name(from)?, name(to)?);
         if from == to {
-            return Err(TopologyError::SelfLoop { name: name_from.clone() });
+            self.looped.get_or_insert(from);
+            return Ok(());
         }
         check_attributes(name_from, name_to, attributes)?;
         let ends = (from.min(to), from.max(to));
@@ -372,7 +399,10 @@ impl TopologyBuilder {
         let mut named = Self::new();
         match labels.iter().position(|label| named.add_node(label).is_err()) {
             None => (self.names, self.indices) = (named.names, named.indices),
-            Some(i) => self.warnings.push(Warning::LabelsIgnored { node: self.names[i].clone() }),
+            Some(i) => {
+                self.warnings.push(Warning::LabelsIgnored { node: self.names[i].clone() });
+                self.labels.extend(labels.iter().cloned().enumerate());
+            }
         }
     }
 
@@ -408,7 +438,16 @@ impl TopologyBuilder {
             b: self.names[b].clone(),
         });
         let guessed = self.has_bare_rates.then_some(Warning::NumbersReadAsRates);
-        let warnings = merged.into_iter().chain(guessed).chain(self.warnings).collect();
+        let looped = self.looped.map(|node| Warning::SelfLoops { node: self.names[node].clone() });
+        let mut dead = self.edges.iter().filter(|(_, attributes)| attributes.loss == Some(1.0));
+        let dead = dead.next().map(|(&(a, b), _)| Warning::DeadEdges {
+            count: 1 + dead.count(),
+            a: self.names[a].clone(),
+            b: self.names[b].clone(),
+        });
+        let warnings = [merged, guessed, looped, dead].into_iter().flatten();
+        let warnings = warnings.chain(self.warnings).collect();
+        self.labels.retain(|node, label| *label != self.names[*node]);
         let mut graph = UnGraph::with_capacity(self.names.len(), self.edges.len());
         for name in self.names {
             graph.add_node(name);
@@ -419,7 +458,7 @@ impl TopologyBuilder {
             let Attributes { rate, latency_ms, loss } = attributes;
             edges.push(Edge { a, b, rate, latency_ms, loss });
         }
-        Ok((Topology { graph, edges }, warnings))
+        Ok((Topology { graph, edges, labels: self.labels }, warnings))
     }
 }
 
@@ -493,8 +532,35 @@ pub enum Warning {
         b: String,
     },
     /// A weight or a bare number at an edge was read as its rate.
-    #[error("weights or bare numbers at the edges were read as rates in exchanges a second")]
+    #[error(
+        "weights or bare numbers at the edges were read as rates in exchanges a second; if they are \
+         delays or losses, call them latency_ms or loss, which a matrix does in its corner"
+    )]
     NumbersReadAsRates,
+    /// A number such as `1.250` has two meanings, and nothing in its file decides.
+    #[error("the mark in {0} was read as a decimal one; if it separates thousands, leave it out")]
+    OpenDecimalMark(String),
+    /// Edges join nodes to themselves.
+    #[error(
+        "self-loops are left out, such as that of {node:?}: a node exchanges nothing with itself"
+    )]
+    SelfLoops {
+        /// The first such node.
+        node: String,
+    },
+    /// Edges have a loss of 1.
+    #[error(
+        "edges with a loss of 1 lose all messages, so they join nothing ({count} in all, the first is \
+         {a:?} – {b:?}); for 1 %, write 0.01"
+    )]
+    DeadEdges {
+        /// Their number.
+        count: usize,
+        /// One end of the first such edge.
+        a: String,
+        /// Its other end.
+        b: String,
+    },
     /// The weight of an edge cannot be a rate, so no weight is used.
     #[error(
         "the weights of the edges are not read as rates: that of {a:?} – {b:?} is not one number above 0"
@@ -600,12 +666,6 @@ pub enum TopologyError {
         /// The name in the edge.
         name: String,
     },
-    /// An edge joins a node to itself.
-    #[error("node {name:?} is joined to itself; remove the self-loop")]
-    SelfLoop {
-        /// The node.
-        name: String,
-    },
     /// The same edge was listed twice with different values.
     #[error(
         "edge {a:?} – {b:?} is listed twice with different {attribute}: {first} and {second}; \
@@ -678,9 +738,8 @@ mod tests {
     }
 
     #[test]
-    fn self_loop_is_refused() {
-        let error = Topology::from_edges(2, [(1, 1)]).unwrap_err();
-        assert_eq!(error, TopologyError::SelfLoop { name: "1".into() });
+    fn self_loop_is_left_out() {
+        assert_eq!(Topology::from_edges(2, [(1, 1), (0, 1)]).unwrap().ends(), [(0, 1)]);
     }
 
     #[test]

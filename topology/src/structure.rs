@@ -234,7 +234,7 @@ pub fn smallest_cut(topology: &Topology) -> Option<Vec<usize>> {
     }
     let mut lists = topology.adjacency();
     for list in &mut lists {
-        list.retain(|&(_, edge)| topology.edges()[edge].loss != Some(1.0));
+        list.retain(|&(_, edge)| !topology.edges()[edge].is_dead());
     }
     let center = (0..lists.len()).min_by_key(|&i| lists[i].len())?;
     if lists[center].len() == lists.len() - 1 {
@@ -259,7 +259,7 @@ pub fn parts_without(topology: &Topology, is_removed: impl Fn(usize) -> bool) ->
     let mut parts = petgraph::unionfind::UnionFind::new(topology.node_count());
     let mut count = (0..topology.node_count()).filter(|&node| !is_removed(node)).count();
     for edge in topology.edges() {
-        let joins = !is_removed(edge.a) && !is_removed(edge.b) && edge.loss != Some(1.0);
+        let joins = !is_removed(edge.a) && !is_removed(edge.b) && !edge.is_dead();
         if joins && parts.union(edge.a, edge.b) {
             count -= 1;
         }

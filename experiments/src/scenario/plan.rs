@@ -270,7 +270,11 @@ impl Plan {
             return vec![None; self.nodes];
         }
         let founders = self.founders.len();
-        let dealt = self.scenario.task.shards.split(&self.dataset.train.labels, founders, seed);
+        let dealt = self.scenario.task.shards.split(
+            &rumormill::data::shard::strata(&self.dataset.train),
+            founders,
+            seed,
+        );
         let dealt: Vec<_> = dealt
             .expect("checked with the plan")
             .into_iter()

@@ -95,7 +95,7 @@ struct GenerateArgs {
 pub(super) fn run(args: &TopologyArgs) -> Result<u8> {
     match &args.command {
         TopologyCommand::Check { file, format, json } => {
-            let topology = read(file, *format)?;
+            let topology = read(file, *format)?.without_dead_edges();
             let report = Report::with_progress(&topology, |part| {
                 say!("computing {part} of {} nodes", topology.node_count());
             });

@@ -18,10 +18,11 @@ use crate::config::prepared::Prepared;
 
 /// Checks that the method of a run has a fault.
 pub(crate) fn fits(fault: Fault, manifest: &Manifest) -> Result<(), String> {
-    if fault.kind.flips_labels() && manifest.has_scripts() {
+    if fault.kind.flips_labels() && (manifest.has_scripts() || manifest.has_program()) {
         return Err(format!(
-            "{} needs labels, which only the script has; let it flip them, or use sign-flip",
-            fault.kind
+            "{} needs labels, which only the {} has; let it flip them, or use sign-flip",
+            fault.kind,
+            if manifest.has_scripts() { "script" } else { "program" }
         ));
     }
     if fault.kind.flips_labels() && manifest.is_black_box() {

@@ -5,7 +5,7 @@ use std::time::Instant;
 
 use anyhow::{Context, Result, bail};
 use rumormill::data::Dataset;
-use rumormill::data::shard::Shards;
+use rumormill::data::shard::{Shards, strata};
 use rumormill::model::math::Math;
 use rumormill::model::objective::device::Device;
 use rumormill::model::objective::{Evaluation, ModelSpec, Objective, Scratch, Split, TableModel};
@@ -96,6 +96,7 @@ impl Prepared {
         match self.task.objective().ok().and_then(|objective| objective.training_rows()) {
             // Running text has no classes.
             Some(rows) => vec![0; rows],
+            None if self.manifest.ruleset().target_ranges => strata(&self.dataset.train),
             None => self.dataset.train.labels.clone(),
         }
     }
@@ -144,7 +145,18 @@ impl Prepared {
     /// Notes for the user about the data, one per line.
     pub fn notes(&self) -> Vec<String> {
         let of_model = self.task.objective().map_or(Vec::new(), |objective| objective.notes());
-        [self.dataset.notes(), of_model].concat()
+        [self.dataset.notes(), of_model, Vec::from_iter(self.note_on_shards())].concat()
+    }
+
+    /// Says how Dirichlet shards differ, unless that is in their classes.
+    fn note_on_shards(&self) -> Option<String> {
+        let Shards::Dirichlet(_) = self.shards else { return None };
+        if self.labels().windows(2).all(|pair| pair[0] == pair[1]) {
+            return Some("warning: these rows have no classes, so their Dirichlet shards differ only in size".into());
+        }
+        self.dataset
+            .target
+            .map(|_| "Dirichlet shards take ten ranges of the target for classes".into())
     }
 
     /// Evaluates the base model on held-out rows.

@@ -33,7 +33,7 @@ const SUBSPACE_PARAMETERS_MAX: usize = 250_000;
 const TIMEOUT_S: u32 = 300;
 
 /// Starts the program of this node, if the user has named one.
-pub(super) fn session(inputs: &Inputs) -> Result<Option<Arc<Session>>> {
+pub(crate) fn session(inputs: &Inputs) -> Result<Option<Arc<Session>>> {
     let timeout = Duration::from_secs(inputs.program_timeout.unwrap_or(TIMEOUT_S).into());
     inputs
         .program

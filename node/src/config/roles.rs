@@ -60,6 +60,15 @@ pub enum Nodes {
     At(String),
 }
 
+impl Nodes {
+    pub(crate) fn name(&self) -> Option<&str> {
+        match self {
+            Nodes::Count(_) => None,
+            Nodes::At(name) => Some(name),
+        }
+    }
+}
+
 impl FromStr for Role {
     type Err = String;
 
@@ -79,24 +88,73 @@ impl FromStr for Role {
     }
 }
 
-/// The node that `@text` means. A number is an index if the graph has that many nodes.
-fn find(topology: &Topology, text: &str) -> Result<usize, String> {
-    let names = topology.names();
-    let by_name = names.iter().position(|name| *name == text);
-    let by_index = text.parse().ok().filter(|index| *index < names.len());
-    if let Some((index, named)) = by_index.zip(by_name).filter(|(index, named)| index != named) {
-        say!(
-            "warning: --faulty @{text} is an index, so it means the node named {}; the node named {text} is @{named}",
-            topology.name(index)
-        );
+/// Up to this number of liars, each is named in a line.
+pub(crate) const NAMED_MAX: usize = 4;
+
+/// What makes a number after `@` a name.
+const AS_NAME: &str = "name=";
+
+/// The nodes for which a file shows this text: the one with this name, or else those with this label.
+fn shown_as(topology: &Topology, text: &str) -> Vec<usize> {
+    let nodes = || 0..topology.node_count();
+    match nodes().find(|&node| topology.name(node) == text) {
+        Some(node) => vec![node],
+        None => nodes().filter(|&node| topology.label(node) == Some(text)).collect(),
     }
-    by_index.or(by_name).ok_or_else(|| {
-        format!(
-            "--faulty @{text}: there is no such node; the names are {}, and of the indices the last one is {}",
-            listed(names.iter().map(ToString::to_string)),
-            names.len() - 1
-        )
-    })
+}
+
+fn index_in(topology: &Topology, text: &str) -> Option<usize> {
+    text.parse().ok().filter(|index| *index < topology.node_count())
+}
+
+fn find_by_name(topology: &Topology, flag: &str, text: &str) -> Result<usize, String> {
+    let mut found = shown_as(topology, text);
+    if let Some(name) = text.strip_prefix(AS_NAME).filter(|_| found.is_empty()) {
+        found = shown_as(topology, name);
+    }
+    match found[..] {
+        [node] => Ok(node),
+        [] => Err(format!(
+            "{flag} @{text}: there is no such node; the names are {}, and of the indices the last one is {}",
+            listed(topology.names().into_iter().map(String::from)),
+            topology.node_count() - 1
+        )),
+        _ => Err(format!(
+            "{flag} @{text}: several nodes have this label; take one of {}",
+            listed(found.iter().map(|&node| format!("@{}", reference(topology, node))))
+        )),
+    }
+}
+
+/// The different nodes that the `texts` after the `@` of a flag mean. A number is an index if the
+/// graph has that many nodes, unless only names make sense.
+///
+/// # Errors
+/// A node is not there, or is named twice.
+pub(crate) fn find_all(
+    topology: &Topology,
+    flag: &str,
+    texts: &[&str],
+) -> Result<Vec<usize>, String> {
+    let by_name = |text: &&str| find_by_name(topology, flag, text);
+    let find = |text: &&str| index_in(topology, text).map_or_else(|| by_name(text), Ok);
+    let repeated = |nodes: &[usize]| (0..nodes.len()).find(|&at| nodes[..at].contains(&nodes[at]));
+    let nodes: Vec<usize> = texts.iter().map(find).collect::<Result<_, _>>()?;
+    if let Some(at) = repeated(&nodes) {
+        let named: Option<Vec<usize>> = texts.iter().map(|text| by_name(text).ok()).collect();
+        return named
+            .filter(|named| repeated(named).is_none())
+            .ok_or_else(|| format!("{flag} @{} is named twice; a node has one fault", texts[at]));
+    }
+    for (text, &node) in texts.iter().zip(&nodes) {
+        if by_name(text).is_ok_and(|named| named != node) {
+            say!(
+                "warning: {flag} @{text} is an index, so it means the node named {}; the node named {text} is @{AS_NAME}{text}",
+                topology.name(node)
+            );
+        }
+    }
+    Ok(nodes)
 }
 
 /// Assigns the roles to the nodes of a graph.
@@ -107,18 +165,17 @@ fn find(topology: &Topology, text: &str) -> Result<usize, String> {
 /// # Errors
 /// The reason why the roles do not fit the graph, as a message.
 pub fn cast(roles: &[Role], topology: &Topology) -> Result<Liars, String> {
-    let mut liars = Liars::new();
+    let mut named = Vec::new();
     let mut counted = Vec::new();
     for role in roles {
         match &role.nodes {
             Nodes::Count(count) => counted.push((*count, &role.attack)),
-            Nodes::At(name) => {
-                if liars.insert(find(topology, name)?, role.attack.clone()).is_some() {
-                    return Err(format!("--faulty @{name} is named twice; a node has one fault"));
-                }
-            }
+            Nodes::At(name) => named.push((name.as_str(), role.attack.clone())),
         }
     }
+    let (names, attacks): (Vec<&str>, Vec<Attack>) = named.into_iter().unzip();
+    let mut liars =
+        Liars::from_iter(find_all(topology, "--faulty", &names)?.into_iter().zip(attacks));
     let nodes = topology.node_count();
     let asked = counted.iter().fold(liars.len(), |sum, (count, _)| sum.saturating_add(*count));
     if asked >= nodes {
@@ -152,13 +209,33 @@ pub(crate) fn label(topology: &Topology, node: usize) -> String {
     }
 }
 
+/// What follows the `@` that means a node.
+fn reference(topology: &Topology, node: usize) -> String {
+    match topology.name(node) {
+        name if name.contains(',') => node.to_string(),
+        name if name.parse::<usize>().is_ok_and(|index| index != node) => {
+            format!("{AS_NAME}{name}")
+        }
+        name => name.into(),
+    }
+}
+
 /// The liars in the form of `--faulty`, with the graph's names.
 pub(crate) fn spelled(topology: &Topology, liars: &Liars) -> String {
-    let role = |(&node, attack): (&usize, &Attack)| match topology.name(node) {
-        name if name.contains(',') || name.parse::<usize>().is_ok() => format!("@{node}:{attack}"),
-        name => format!("@{name}:{attack}"),
-    };
+    let role = |(&node, attack)| format!("@{}:{attack}", reference(topology, node));
     Vec::from_iter(liars.iter().map(role)).join(",")
+}
+
+/// The same for a line that people read. Many liars are only counted.
+pub(crate) fn briefly(topology: &Topology, liars: &Liars) -> String {
+    if liars.len() <= NAMED_MAX {
+        return spelled(topology, liars);
+    }
+    let mut counts = BTreeMap::<String, usize>::new();
+    for attack in liars.values() {
+        *counts.entry(attack.to_string()).or_default() += 1;
+    }
+    Vec::from_iter(counts.iter().map(|(attack, count)| format!("{count}:{attack}"))).join(",")
 }
 
 #[cfg(test)]
@@ -197,6 +274,18 @@ mod tests {
         assert_eq!(faulty("@host:4001:foe:2", &line), Ok(vec![1]));
         assert_eq!(faulty("@0:zero,@17:own.py,@zero:zero", &line), Ok(vec![0, 3, 4]));
         assert_eq!(faulty("@2:silent,1:zero", &line), Ok(vec![2, 4]));
+    }
+
+    #[test]
+    fn a_node_is_found_by_what_its_file_shows_unless_that_is_an_index() {
+        let from_one = parse("1 2\n2 3\n3 4\n4 5", None).unwrap().topology;
+        assert_eq!(faulty("@3:zero", &from_one), Ok(vec![3]));
+        assert_eq!(faulty("@name=3:zero", &from_one), Ok(vec![2]));
+        assert_eq!(faulty("@4:zero,@5:zero", &from_one), Ok(vec![3, 4]));
+        let dot = "graph { a [label=hub]; b [label=leaf]; c [label=leaf]; b -- a -- c }";
+        let labelled = parse(dot, None).unwrap().topology;
+        assert_eq!(faulty("@hub:zero", &labelled), Ok(vec![0]));
+        assert!(faulty("@leaf:zero", &labelled).unwrap_err().contains("take one of @b, @c"));
     }
 
     #[test]

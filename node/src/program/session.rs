@@ -31,6 +31,8 @@ pub struct Session {
     pub description: Description,
     /// With an ordinary lock, some nodes would wait much longer than others, and rounds would close without them.
     link: FairMutex<Option<Pipe>>,
+    /// See [`Session::keep_first_parameters`].
+    first: OnceLock<Vec<f32>>,
     failure: OnceLock<String>,
 }
 
@@ -50,12 +52,21 @@ impl Session {
             timeout,
             description,
             link: FairMutex::new(Some(link)),
+            first: OnceLock::new(),
             failure: OnceLock::new(),
         })
     }
 
-    /// The parameters with which the program has started. The first question overwrites them.
+    /// Lets several runs begin with the program's first parameters. No question may have been asked yet.
+    pub(crate) fn keep_first_parameters(&self) {
+        let _ = self.first.set(self.first_parameters());
+    }
+
+    /// The parameters with which the program has started. Unless they are kept, the first question overwrites them.
     pub(super) fn first_parameters(&self) -> Vec<f32> {
+        if let Some(kept) = self.first.get() {
+            return kept.clone();
+        }
         let mut values =
             vec![f32::NAN; self.description.tensors().iter().map(TensorSpec::len).sum()];
         if let Some(Err(error)) = self.link.lock().as_mut().map(|link| link.read(&mut values)) {

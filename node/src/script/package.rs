@@ -49,6 +49,7 @@ const FILES: &[(&str, &str)] = &files![
     "_rows.py",
     "_server.py",
     "_steps.py",
+    "_study.py",
     "_system.py",
     "_tensors.py",
     "_together.py",

@@ -3,17 +3,20 @@
 use std::fmt::Write;
 
 use anyhow::Result;
-use rumormill::aggregation::Rule;
 use rumormill::data::listed;
 use serde::Serialize;
 
 use super::design::{Design, Question, Tried};
 use super::judgment::Judgment;
+use super::rule::StudyRule;
 use super::runner::Runner;
 use super::trial::{Case, Kind, Results, Variant};
-use crate::config::roles::{label, spelled};
+use crate::config::roles::{briefly, label, spelled};
 use crate::verdict::criterion::Grade;
 use crate::verdict::outcome::{End, Outcome};
+
+/// A defense has done harm if it costs more than this part of what an attack may cost.
+const HARM_SHARE: f64 = 0.5;
 
 /// The scores of one kind of run, over the seeds that have finished.
 #[derive(Serialize)]
@@ -22,6 +25,9 @@ pub(super) struct Scores {
     mean: f64,
     min: f64,
     max: f64,
+    /// The part of the honest nodes' rounds in which they were left out, with the worst seed. An own
+    /// rule does not tell that.
+    honest_left_out: Option<f64>,
     #[serde(skip)]
     pub(super) outcomes: Vec<Outcome>,
 }
@@ -41,7 +47,7 @@ pub(super) struct CaseLine {
 /// The verdict on one rule and one distribution of the rows.
 #[derive(Serialize)]
 pub(super) struct Answer {
-    pub(super) rule: Rule,
+    pub(super) rule: StudyRule,
     pub(super) shards: String,
     pub(super) ingredients: String,
     pub(super) grade: Grade,
@@ -56,6 +62,9 @@ pub(super) struct Answer {
     pub(super) cases: Vec<CaseLine>,
     pub(super) undefended: Option<CaseLine>,
 }
+
+/// The title of the last of [`Scores::cells`].
+pub(super) const LEFT_OUT: &str = "honest nodes left out";
 
 pub(super) fn liars_text(count: usize) -> String {
     if count == 1 { "1 liar".into() } else { format!("{count} liars") }
@@ -97,7 +106,9 @@ impl Scores {
         let outcomes = Vec::from_iter(found.cloned());
         let scores = || outcomes.iter().map(|outcome| outcome.score);
         let mean = scores().sum::<f64>() / outcomes.len() as f64;
+        let liars = case.trial(run, 0).faulty();
         Some(Scores {
+            honest_left_out: outcomes.iter().map(|it| it.left_out_share(&liars)).reduce(f64::max),
             run,
             mean,
             min: scores().reduce(f64::min)?,
@@ -106,11 +117,17 @@ impl Scores {
         })
     }
 
-    /// Its mean, its worst and its best score, for a table.
-    pub(super) fn cells(&self, design: &Design) -> [String; 3] {
+    /// Its mean, its worst and its best score, and how often honest nodes were left out, for a table.
+    pub(super) fn cells(&self, design: &Design) -> [String; 4] {
         let measure = design.criterion.scale.measure;
-        [self.mean, self.min, self.max]
-            .map(|score| if score < -1e6 { "diverged".into() } else { measure.short(score) })
+        let [mean, worst, best] = [self.mean, self.min, self.max]
+            .map(|score| if score < -1e6 { "diverged".into() } else { measure.short(score) });
+        let left_out = match self.honest_left_out.map(|share| 100.0 * share) {
+            None => "not known".into(),
+            Some(0.0) => "never".into(),
+            Some(percent) => format!("{:.1}% of rounds", percent.max(0.1)),
+        };
+        [mean, worst, best, left_out]
     }
 }
 
@@ -130,7 +147,7 @@ impl Answer {
         let mut answer = Answer {
             rule: runner.rule(variant)?,
             shards: runner.shards(variant).to_string(),
-            ingredients: plan.ingredients(),
+            ingredients: runner.ingredients(variant)?,
             grade: Grade::Unclear,
             reason:
                 "The study has not finished all its runs. Run the same command again to resume it."
@@ -149,13 +166,26 @@ impl Answer {
         let Some(case) = main else { return Ok(answer) };
         answer.scores =
             Kind::ALL.iter().filter_map(|&run| Scores::new(design, case, run, results)).collect();
+        for scores in answer.scores.iter_mut().filter(|scores| scores.run.has_rule()) {
+            scores.honest_left_out.take_if(|_| answer.rule.file().is_some());
+        }
         let Some(judgment) = design.judge(case, Kind::Attacked, results) else { return Ok(answer) };
         let worst = &results[&case.trial(Kind::Attacked, judgment.seed).key()];
-        answer.findings.push(format!("The worst attacked run has seed {}.", judgment.seed));
-        answer.findings.extend(worst.findings(&design.topology, &case.liars));
         plan.liars.clone_from(&case.liars);
         let tolerance = plan.tolerance();
-        answer.findings.extend([tolerance.of_rule(), tolerance.of_graph()]);
+        // An own rule returns numbers, and does not tell whom it has left out.
+        if answer.rule.file().is_none() {
+            let seed = judgment.seed;
+            answer.findings.push(match worst.breach(&design.topology, &case.liars) {
+                Some(_) => format!("In the attacked run with seed {seed}:"),
+                None => {
+                    format!("In the attacked run with seed {seed}, which has the highest cost:")
+                }
+            });
+            answer.findings.extend(worst.findings(&design.topology, &case.liars));
+            answer.findings.push(tolerance.of_rule());
+        }
+        answer.findings.push(tolerance.of_graph());
         if let Some(own) = design
             .judge(case, Kind::Undefended, results)
             .filter(|judgment| judgment.limit.is_some())
@@ -163,9 +193,9 @@ impl Answer {
             let cost = design.criterion.scale.cost(own.cost);
             answer.findings.push(match (own.end, own.grade) {
                 (End::Finished, Grade::Holds) => format!(
-                    "Without a defense, the attack costs {cost}, which is within the limit."
+                    "Without a defense, the attack costs {cost} with the worst seed, which is within the limit."
                 ),
-                (End::Finished, _) => format!("Without a defense, the attack costs {cost}."),
+                (End::Finished, _) => format!("Without a defense, the attack costs {cost} with the worst seed."),
                 (end, _) => format!("Without a defense, {end}."),
             });
             answer.undefended = Some(CaseLine::new(design, case, &own));
@@ -181,7 +211,31 @@ impl Answer {
             }
             _ => (judgment.grade, judgment.reason),
         };
+        if let Some(caveat) = answer.caveat(design, case) {
+            answer.reason += &format!(" {caveat}");
+        }
         Ok(answer)
+    }
+
+    /// What the run without a defense takes away from the verdict.
+    fn caveat(&self, design: &Design, case: &Case) -> Option<String> {
+        let undefended = self.undefended.as_ref().filter(|it| it.end == End::Finished)?;
+        let mean = |run| Some(self.scores.iter().find(|scores| scores.run == run)?.mean);
+        let harm = mean(Kind::Undefended)? - mean(Kind::Attacked)?;
+        if harm > HARM_SHARE * undefended.limit? {
+            let harm = design.criterion.scale.cost(harm);
+            return Some(format!(
+                "The defense did harm: without it, the attacked runs end higher by {harm} in the mean."
+            ));
+        }
+        // No run lacks the defense against those that break the protocol.
+        let lies = case.liars.values().all(|attack| attack.fault().kind.is_value());
+        (lies && undefended.grade == Grade::Holds && self.grade == Grade::Holds).then(|| {
+            format!(
+                "But {} is harmless even without a defense, so it has not tested that.",
+                case.name
+            )
+        })
     }
 
     /// What tells it from the other answers of its study, if there are any.
@@ -227,11 +281,12 @@ impl Answer {
             && !self.scores.is_empty()
         {
             let title = format!("held-out {}", design.criterion.scale.measure.name());
-            writeln!(text, "--faulty {}", spelled(&design.topology, &case.liars))?;
-            writeln!(text, "{title:22} {:>8} {:>8} {:>8}", "mean", "worst", "best")?;
+            writeln!(text, "--faulty {}", briefly(&design.topology, &case.liars))?;
+            writeln!(text, "{title:22} {:>8} {:>8} {:>8}   {LEFT_OUT}", "mean", "worst", "best")?;
             for scores in &self.scores {
-                let [mean, worst, best] = scores.cells(design);
-                writeln!(text, "{:22} {mean:>8} {worst:>8} {best:>8}", scores.run.name())?;
+                let [mean, worst, best, left_out] = scores.cells(design);
+                let name = scores.run.name();
+                writeln!(text, "{name:22} {mean:>8} {worst:>8} {best:>8}   {left_out}")?;
             }
             text += "\n";
         }
@@ -264,7 +319,8 @@ fn of_search(
     };
     let found = match judgment.grade {
         Grade::Fails => format!(
-            "It breaks with {} ({}: {}). {}",
+            "It breaks {}with {} ({}: {}). In that case: {}",
+            if grade == Grade::Fails { "" } else { "only " },
             liars_text(main.liars.len()),
             main.name,
             listed(main.liars.keys().map(|&node| label(&design.topology, node))),

@@ -5,25 +5,38 @@ use std::path::PathBuf;
 use anyhow::Result;
 use clap::parser::ValueSource;
 use clap::{Arg, ArgMatches, Args, Command, FromArgMatches};
-use rumormill::aggregation::Rule;
 use rumormill::data::shard::Shards;
 
+use super::outage::Span;
+use super::rule::StudyRule;
 use crate::config::roles::Attack;
 use crate::console::refuse_if;
 use crate::jobs::local::args::LocalArgs;
 
 /// The flags of `local` that a study lacks. It keeps no model, has no page, and must be repeatable.
 const LOCAL_ONLY: &str = "algorithm baseline processes without_run export trace page no_page ui tensorboard seconds \
-    script program program_timeout reward minimize sigma evaluations workers call_timeout precision unit_ms \
+    script reward minimize sigma evaluations workers call_timeout precision unit_ms \
     exchange_factor margin penalty smoothness momentum";
 
 /// The defaults that a study writes down, so that a later release can repeat it.
 const KEPT_DEFAULTS: [&str; 6] = ["method", "rates", "rounds", "seed", "seeds", "max_cost"];
 
-const USUAL_ATTACKS: [&str; 7] =
-    ["sign-flip", "scaled-sign-flip", "alie", "foe", "label-flip", "silent", "equivocation"];
+/// The papers' attacks, those that adapt to the defense, and two on the protocol.
+const USUAL_ATTACKS: [&str; 11] = [
+    "sign-flip",
+    "scaled-sign-flip",
+    "alie",
+    "foe",
+    "label-flip",
+    "clique",
+    "mirror",
+    "push",
+    "turncoat",
+    "silent",
+    "equivocation",
+];
 
-/// Find out whether a network withstands faulty nodes. It runs clean, with the liars silent,
+/// Find out whether a network withstands faulty nodes. It runs clean, with the liars abstaining,
 /// attacked, and attacked without a defense, and ends with a verdict. Without --faulty, it searches
 /// for the fewest liars that break the run
 #[derive(Clone, Debug, Args)]
@@ -50,21 +63,31 @@ pub(crate) struct StudyArgs {
     /// Try each attack with this number of liars, instead of searching for the fewest that break the run
     #[arg(long, value_name = "COUNT", conflicts_with = "faulty", value_parser = clap::value_parser!(u16).range(1..))]
     pub liars: Option<u16>,
-    /// Repeat the study with each of these aggregation rules, such as nna,median,krum
+    /// Repeat the study with each of these aggregation rules, such as nna,median,krum. A rule can be a Python file
     #[arg(long, value_delimiter = ',', conflicts_with = "selection")]
-    pub rules: Vec<Rule>,
+    pub rules: Vec<StudyRule>,
     /// Repeat the study on Dirichlet shards with each of these parameters, such as 1,0.1
     #[arg(long, value_name = "ALPHAS", value_delimiter = ',', value_parser = dirichlet, conflicts_with = "shards")]
     pub dirichlet: Vec<Shards>,
+    /// Let nodes crash in each run, and return: COUNT:FROM-TO or @NODE,@NODE:FROM-TO, in percent of the run. Without -TO, they
+    /// stay away
+    #[arg(long, value_name = "NODES:FROM-TO")]
+    pub crash: Vec<Span>,
+    /// Split these nodes off from the others in each run, and heal the network: as for --crash
+    #[arg(long, value_name = "NODES:FROM-TO")]
+    pub split: Vec<Span>,
     /// The most that an attack may cost, in percent of what the clean run has learned
     #[arg(long, value_name = "PERCENT", default_value_t = 5.0)]
     pub max_cost: f64,
-    /// The Python that runs an own attack. It needs NumPy [default: python3, or else python]
+    /// The Python that runs an own attack or rule. It needs NumPy [default: python3, or else python]
     #[arg(long, value_name = "PROGRAM")]
     pub python: Option<String>,
-    /// The time in which an own attack must answer a call
+    /// The time in which an own attack or rule must answer a call
     #[arg(long, value_name = "SECONDS", default_value_t = 30, value_parser = clap::value_parser!(u32).range(1..))]
     pub attack_timeout: u32,
+    /// The folder into which `rumormill.study` has written its functions as Python files
+    #[arg(long, hide = true, value_name = "FOLDER")]
+    pub functions: Option<PathBuf>,
 }
 
 fn dirichlet(alpha: &str) -> Result<Shards> {
@@ -88,7 +111,12 @@ impl StudyArgs {
                 self.local.given.value_source(flag.get_id().as_str())
                     == Some(ValueSource::CommandLine),
                 format!(
-                    "{name} is not for `study`; leave it out, or use `rumormill local --faulty`"
+                    "{name} is not for `study`; leave it out, or use `rumormill local --faulty`{}",
+                    if flag.get_long().is_none() {
+                        "; a study takes your own model with --program"
+                    } else {
+                        ""
+                    }
                 ),
             )?;
         }
@@ -100,7 +128,36 @@ impl StudyArgs {
             self.local.quic && !self.real,
             "--quic needs --real, because the simulator has no sockets",
         )?;
+        refuse_if(
+            self.real && !(self.crash.is_empty() && self.split.is_empty()),
+            "--crash and --split need the simulator; leave --real out",
+        )?;
+        if let Some(file) = self.rules.iter().find_map(StudyRule::file) {
+            refuse_if(
+                self.real,
+                format!(
+                    "the rule {file} runs only in the simulator, because real nodes must all compute the same bits; leave --real out"
+                ),
+            )?;
+            refuse_if(
+                !self.local.run.is_spsa(),
+                format!(
+                    "the rule {file} needs --method spsa, whose members can all measure the same directions"
+                ),
+            )?;
+        }
         self.local.check_rates()
+    }
+
+    /// Where the Python file of an attack or a rule is.
+    pub(super) fn path_of(&self, name: &str) -> PathBuf {
+        let written = self.functions.as_ref().map(|folder| folder.join(name));
+        written.filter(|path| path.exists()).unwrap_or_else(|| name.into())
+    }
+
+    /// Whether `rumormill.study` has started this program.
+    pub(super) fn is_from_python(&self) -> bool {
+        self.functions.is_some()
     }
 
     pub(super) fn all_seeds(&self) -> Vec<u64> {
@@ -109,7 +166,9 @@ impl StudyArgs {
 
     /// The flags that decide the results, except for those that name the graph.
     pub(super) fn deciding_flags(&self) -> Vec<String> {
-        const OTHERS: [&str; 9] = [
+        const OTHERS: [&str; 11] = [
+            "functions",
+            "program_timeout",
             "out",
             "check",
             "json",

@@ -9,7 +9,7 @@ use std::path::{Path, PathBuf};
 use anyhow::{Context, Result};
 use serde::{Deserialize, Serialize};
 
-use super::trial::{Results, Trial};
+use super::trial::Results;
 use crate::console::refuse_if;
 use crate::storage::file::write_atomically;
 use crate::verdict::outcome::Outcome;
@@ -32,6 +32,34 @@ pub(super) struct Settings {
     pub(super) graph: String,
     /// The source of each attack in Python, by its path.
     pub(super) attacks: BTreeMap<String, String>,
+    /// The hashes of the files of `--program`, and of the modules that they import.
+    #[serde(default)]
+    pub(super) model: Hashes,
+    /// The same for each attack and rule in Python, by what the keys of its runs contain.
+    #[serde(default)]
+    pub(super) functions: BTreeMap<String, Hashes>,
+}
+
+/// Hashes of files, by their paths.
+type Hashes = BTreeMap<String, String>;
+
+impl Settings {
+    /// In what an `earlier` study is another one. A mistake in an attack or a rule ends its study,
+    /// and the user then corrects the file. So these count only if that study `is_complete`.
+    fn difference(&self, earlier: &Settings, is_complete: bool) -> Option<&'static str> {
+        let differences = [
+            (self.version != earlier.version, "another version of rumormill"),
+            (self.flags != earlier.flags, "other flags"),
+            (self.graph != earlier.graph, "another graph"),
+            (self.model != earlier.model, "another source of the model"),
+            (self.inputs != earlier.inputs, "other data or first weights"),
+            (
+                is_complete && self.functions != earlier.functions,
+                "another source of an attack or a rule",
+            ),
+        ];
+        differences.into_iter().find_map(|(differs, what)| differs.then_some(what))
+    }
 }
 
 /// A folder that belongs to this study.
@@ -49,27 +77,25 @@ fn is_complete(path: &Path) -> bool {
     path.join(ALL_RUNS).exists()
 }
 
-/// Whether a study may use a folder: it is empty, or has the same study.
-fn is_usable(path: &Path, settings: &Settings) -> bool {
+/// What a folder has that keeps a study from using it. `None` if it is empty, or has the same study.
+fn obstacle(path: &Path, settings: &Settings) -> Option<String> {
     let Some(earlier) = settings_in(path) else {
-        return fs::read_dir(path).map_or(!path.exists(), |mut entries| entries.next().is_none());
+        let is_free = fs::read_dir(path).map_or(!path.exists(), |mut all| all.next().is_none());
+        return (!is_free).then(|| "other files".into());
     };
-    // A mistake in an attack ends its study, and the user then corrects the file.
-    earlier == *settings
-        || (!is_complete(path)
-            && Settings { attacks: settings.attacks.clone(), ..earlier } == *settings)
+    Some(format!("another study, with {}", settings.difference(&earlier, is_complete(path))?))
 }
 
-/// The runs of an interrupted study, except for those of an attack that has been edited since.
+/// The runs of an interrupted study, except for those of an attack or a rule that has been edited since.
 fn still_valid(path: &Path, settings: &Settings) -> Results {
     let Some(earlier) = settings_in(path) else { return Results::new() };
     let journal = fs::read_to_string(path.join(JOURNAL)).unwrap_or_default();
     // The last line of a killed study may be incomplete. Its run is repeated.
     let mut results =
         Results::from_iter(journal.lines().filter_map(|line| serde_json::from_str(line).ok()));
-    for (attack, source) in &earlier.attacks {
-        if settings.attacks.get(attack) != Some(source) {
-            results.retain(|key, _| !Trial::has_attack(key, attack));
+    for (mark, hashes) in &settings.functions {
+        if earlier.functions.get(mark) != Some(hashes) {
+            results.retain(|key, _| !key.contains(mark));
         }
     }
     results
@@ -81,13 +107,10 @@ impl Folder {
     pub(super) fn open(named: Option<&Path>, settings: &Settings) -> Result<(Folder, Results)> {
         let mut path = named.unwrap_or(Path::new("study")).to_owned();
         let mut number = 1;
-        while !is_usable(&path, settings) {
+        while let Some(obstacle) = obstacle(&path, settings) {
             refuse_if(
                 named.is_some(),
-                format!(
-                    "--out: {} has other files or another study; name a new folder",
-                    path.display()
-                ),
+                format!("--out: {} has {obstacle}; name a new folder", path.display()),
             )?;
             number += 1;
             path = format!("study-{number}").into();
@@ -103,7 +126,13 @@ impl Folder {
         let mut words = ["rumormill", "study", "--topology"].map(String::from).to_vec();
         words.push(path.join(GRAPH).display().to_string());
         words.extend(settings.flags.iter().cloned());
-        let command = crate::system::join(&words).unwrap_or_else(|| words.join(" "));
+        let mut command = crate::system::join(&words).unwrap_or_else(|| words.join(" "));
+        if words.windows(2).any(|pair| pair == ["--program", "-"]) {
+            command.insert_str(
+                0,
+                "# A script has called rumormill.study. Run that script again; it starts this:\n# ",
+            );
+        }
         let folder = Folder { path, command };
         folder.write(JOURNAL, journal)?;
         folder.write(SETTINGS, serde_json::to_vec_pretty(settings)?)?;
@@ -125,11 +154,10 @@ impl Folder {
             .with_context(|| format!("cannot write {}", path.display()))
     }
 
-    /// Writes the table and the report. Those of a finished study are replaced only by whole ones.
-    pub(super) fn conclude(&self, table: &[u8], report: &str, is_finished: bool) -> Result<()> {
+    /// Writes the table, the report and the plots. Those of a finished study are replaced only by whole ones.
+    pub(super) fn conclude(&self, files: &[(String, Vec<u8>)], is_finished: bool) -> Result<()> {
         if is_finished || !is_complete(&self.path) {
-            self.write("runs.csv", table)?;
-            self.write("report.html", report)?;
+            files.iter().try_for_each(|(name, bytes)| self.write(name, bytes))?;
         }
         if is_finished {
             fs::rename(self.path.join(JOURNAL), self.path.join(ALL_RUNS))

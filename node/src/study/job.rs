@@ -1,6 +1,5 @@
 //! The course of a study: it checks its input, runs trials until none is missing, and reports.
 
-use std::collections::BTreeMap;
 use std::io::IsTerminal;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -10,30 +9,25 @@ use anyhow::Result;
 use indicatif::{ProgressBar, ProgressStyle};
 use parking_lot::Mutex;
 use rumormill::base::time::Time;
-use rumormill::model::objective::Split;
 use rumormill_supervisor::Found;
 use rumormill_topology::Topology;
-use rumormill_topology::format::{Format, write};
 use serde_json::json;
 
 use super::answer::Answer;
 use super::args::StudyArgs;
 use super::design::{Design, Question};
-use super::folder::{Folder, Settings};
-use super::judgment::Criterion;
+use super::folder::Folder;
 use super::pool::parallel;
 use super::runner::Runner;
-use super::trial::{Results, Trial, Variant};
+use super::setup::{description, design, settings};
+use super::trial::{Kind, Results, Trial};
 use super::{report, table};
-use crate::config::fault::fits;
 use crate::config::prepared::cores;
-use crate::config::roles::{Attack, Nodes, Role, cast, spelled};
-use crate::console::{refuse_if, subject, usage};
+use crate::config::roles::briefly;
 use crate::driver::{Command, Preparation, Remote};
-use crate::jobs::local::links;
 use crate::member::running::run_together;
 use crate::script::Session;
-use crate::verdict::criterion::{Grade, Scale};
+use crate::verdict::criterion::Grade;
 use crate::verdict::outcome::End;
 
 /// The exit codes of a study that was stopped, and of `--check` if the defense does not hold.
@@ -44,8 +38,8 @@ const DOES_NOT_HOLD: u8 = 6;
 pub(crate) struct Study(Arc<Runner>);
 
 impl Study {
-    pub(crate) fn new(args: StudyArgs, topology: Topology) -> Study {
-        Study(Arc::new(Runner::new(args, topology)))
+    pub(crate) fn new(args: StudyArgs, topology: Topology) -> Result<Study> {
+        Ok(Study(Arc::new(Runner::new(args, topology)?)))
     }
 }
 
@@ -70,107 +64,6 @@ impl Command for Study {
     }
 }
 
-/// Finds all wrong input before any trial runs.
-fn design(runner: &Runner) -> Result<Design> {
-    let Runner { args, topology, .. } = runner;
-    let nodes = topology.node_count();
-    refuse_if(nodes < 2, "a study needs at least two nodes, because one must be honest")?;
-    let question = match (&args.local.faulty[..], args.liars) {
-        ([], None) => Question::Search(args.attacks.clone()),
-        ([], Some(count)) => {
-            let liars = |attack: &Attack| {
-                let role = Role { nodes: Nodes::Count(count.into()), attack: attack.clone() };
-                cast(&[role], topology)
-                    .map_err(|problem| usage(problem.replace("--faulty", "--liars")))
-            };
-            Question::Each(args.attacks.iter().map(liars).collect::<Result<_>>()?)
-        }
-        (roles, _) => Question::Given(cast(roles, topology).map_err(usage)?),
-    };
-    let mut variants = Vec::new();
-    for shards in 0..args.dirichlet.len().max(1) {
-        variants.extend((0..args.rules.len().max(1)).map(|rule| Variant { rule, shards }));
-    }
-    for &variant in &variants {
-        if let Some(problem) = runner.first_plan(variant)?.prepared.manifest.cannot_compare(nodes) {
-            say!("warning: {problem}");
-        }
-    }
-    let mut plan = runner.first_plan(Variant::default())?;
-    for fault in question.attacks().iter().map(|attack| attack.fault()) {
-        fits(fault, &plan.prepared.manifest).map_err(usage)?;
-        refuse_if(
-            fault.kind.needs_sockets() && !args.real,
-            format!("the fault {fault} needs sockets; add --real"),
-        )?;
-    }
-    let is_blind = plan.prepared.manifest.sparse.is_some() || args.local.run.has_own_files();
-    let has_own = question.attacks().iter().any(|attack| matches!(attack, Attack::Python(_)));
-    if args.real && is_blind && has_own {
-        say!(
-            "warning: with --real, a liar of this run cannot know the honest members' numbers, so `honest` has those of its own rows"
-        );
-    }
-    if let Question::Given(liars) = &question {
-        plan.liars.clone_from(liars);
-        plan.tolerance().warn();
-    }
-    for note in plan.prepared.notes() {
-        say!("{note}");
-    }
-    let scale = Scale::new(&plan.prepared, &plan.prepared.evaluate_base(Split::Test)?);
-    Ok(Design {
-        question,
-        topology: topology.clone(),
-        cut: plan.smallest_cut().map(<[usize]>::to_vec),
-        tolerated: plan.prepared.manifest.faulty_of(nodes),
-        variants,
-        seeds: args.all_seeds(),
-        criterion: Criterion { scale, max_cost: args.max_cost },
-    })
-}
-
-fn settings(runner: &Runner, design: &Design) -> Result<Settings> {
-    let mut attacks = BTreeMap::new();
-    for attack in design.question.attacks() {
-        if let Attack::Python(path) = attack {
-            let source = std::fs::read(path).map_err(|error| {
-                usage(format!("cannot read the attack {path}: {error}; `rumormill example` writes one, min_max.py"))
-            })?;
-            attacks.insert(path.clone(), String::from_utf8_lossy(&source).into_owned());
-        }
-    }
-    let plan = runner.first_plan(Variant::default())?;
-    let mut members = plan.members()?;
-    members.dedup_by(|a, b| Arc::ptr_eq(&a.dataset, &b.dataset));
-    let mut inputs = vec![plan.prepared.manifest.base_hash.clone()];
-    inputs.extend(members.iter().map(|member| hex::encode(member.dataset.hash())));
-    Ok(Settings {
-        version: env!("CARGO_PKG_VERSION").into(),
-        flags: runner.args.deciding_flags(),
-        inputs,
-        graph: write(&design.topology, Format::PetgraphJson)?,
-        attacks,
-    })
-}
-
-/// The graph, the task and the seeds, in one line.
-fn description(runner: &Runner) -> Result<String> {
-    let Runner { args, topology, .. } = runner;
-    let manifest = runner.first_plan(Variant::default())?.prepared.manifest;
-    Ok(format!(
-        "{} nodes, {} edges; {}; {} gradients per node; {} {}; {}{}",
-        topology.node_count(),
-        topology.edge_count(),
-        subject(&manifest.model, &manifest.data),
-        args.local.run.rounds.unwrap_or(manifest.rounds),
-        args.seeds,
-        if args.seeds == 1 { "seed" } else { "seeds" },
-        if args.real { "real sockets" } else { "simulated network" },
-        links::statement(topology).map(|links| format!("; {links}")).unwrap_or_default()
-    ))
-}
-
 /// Runs the study, and returns the exit code. The finished runs are written however it ends.
 fn conduct(runner: &Runner, design: &Design) -> Result<u8> {
     let args = &runner.args;
@@ -178,7 +71,7 @@ fn conduct(runner: &Runner, design: &Design) -> Result<u8> {
     let description = description(runner)?;
     say!("{description}");
     if let [variant] = design.variants[..] {
-        say!("{}", runner.first_plan(variant)?.ingredients());
+        say!("{}", runner.ingredients(variant)?);
     }
     if !results.is_empty() {
         say!(
@@ -192,12 +85,13 @@ fn conduct(runner: &Runner, design: &Design) -> Result<u8> {
     let answers =
         design.variants.iter().map(|&variant| Answer::new(runner, design, variant, &results));
     let answers = answers.collect::<Result<Vec<_>>>()?;
-    let page = report::html(design, &answers, &description, &folder.command)?;
-    folder.conclude(&table::csv(runner, design, &results)?, &page, is_finished)?;
+    let mut files = report::files(design, &answers, &description, &folder.command)?;
+    files.push(("runs.csv".into(), table::csv(runner, design, &results)?));
+    folder.conclude(&files, is_finished)?;
     ran?;
     let grade = answers.iter().map(|answer| answer.grade).max();
     say!(
-        "{} has report.html, runs.csv and the settings; finished runs: {}",
+        "{} has report.html, its plots, runs.csv and the settings; finished runs: {}",
         folder.path.display(),
         results.len()
     );
@@ -209,7 +103,12 @@ fn conduct(runner: &Runner, design: &Design) -> Result<u8> {
         "folder": folder.path.to_string_lossy(),
         "variants": answers,
     });
-    crate::console::report(args.local.json, &object, &text(design, &answers)?)?;
+    let text = text(design, &answers)?;
+    if args.is_from_python() {
+        // The Python package reads stdout, and shows its user the rest.
+        crate::console::write_stderr(&text);
+    }
+    crate::console::report(args.local.json, &object, &text)?;
     Ok(match grade {
         _ if !is_finished => STOPPED,
         Some(Grade::Unclear | Grade::Fails) if args.check => DOES_NOT_HOLD,
@@ -263,13 +162,14 @@ fn run_trials(
                     end => end.to_string(),
                 };
                 let what =
-                    format!("{} {}", trial.kind.name(), spelled(&design.topology, &trial.liars));
+                    format!("{} {}", trial.kind.name(), briefly(&design.topology, &trial.liars));
                 say!(
-                    "run {} of {} ({}, seed {}): {result}",
+                    "run {} of {} ({}, seed {}{}): {result}",
                     bar.position(),
                     missing.len(),
                     what.trim_end(),
-                    trial.seed
+                    trial.seed,
+                    variant_words(runner, trial)
                 );
             }
             results.insert(trial.key(), outcome);
@@ -280,6 +180,19 @@ fn run_trials(
         })?;
     }
     Ok(())
+}
+
+/// What tells a trial from those of the other variants.
+fn variant_words(runner: &Runner, trial: &Trial) -> String {
+    let StudyArgs { rules, dirichlet, .. } = &runner.args;
+    let mut words = String::new();
+    if rules.len() > 1 && trial.kind != Kind::Undefended {
+        words += &format!(", rule {}", rules[trial.variant.rule]);
+    }
+    if dirichlet.len() > 1 {
+        words += &format!(", {}", dirichlet[trial.variant.shards]);
+    }
+    words
 }
 
 fn progress_bar(runs: usize) -> Result<ProgressBar> {

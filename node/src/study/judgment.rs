@@ -57,7 +57,7 @@ impl Criterion {
         format!(
             "The defense holds if, with every seed, all honest nodes finish with one model, none of them is excluded, and the \
              attack costs at most {} % of what the clean runs have learned. The cost is the held-out {} that is lost against \
-             the run with the liars silent, or against the clean run if the silent one is better, stalls, or learns less than half as much.",
+             the run in which the liars abstain, or against the clean run if the other one is better, stalls, or learns less than half as much.",
             self.max_cost,
             self.scale.measure.name()
         )

@@ -1,4 +1,4 @@
-//! `report.html`: one page without scripts or outside resources.
+//! `report.html`, one page without scripts or outside resources, and each of its plots as a file.
 
 use std::fmt::Write;
 
@@ -6,7 +6,7 @@ use anyhow::Result;
 use rumormill_topology::draw::svg_with_faults;
 use rumormill_topology::format::escape_xml as escape;
 
-use super::answer::{Answer, CaseLine, liars_text};
+use super::answer::{Answer, CaseLine, LEFT_OUT, liars_text};
 use super::design::Design;
 use super::trial::{Case, Kind};
 use crate::daemon::report::view::Measure;
@@ -15,16 +15,35 @@ use crate::verdict::figures::{self, Cell, Series};
 
 const HEAD: &str = include_str!("report.html");
 
-/// The page. `setting` describes the study, and `command` repeats it.
-pub(super) fn html(
+/// The names and contents of files.
+type Files = Vec<(String, Vec<u8>)>;
+
+/// The plots of one variant.
+struct Plots<'a> {
+    files: &'a mut Files,
+    /// What tells their files from those of other variants.
+    suffix: String,
+}
+
+impl Plots<'_> {
+    /// Keeps a text as a file, and returns it for the page.
+    fn keep(&mut self, stem: &str, extension: &str, text: String) -> String {
+        self.files.push((format!("{stem}{}.{extension}", self.suffix), text.clone().into()));
+        text
+    }
+}
+
+/// The page and its plots. `setting` describes the study, and `command` repeats it.
+pub(super) fn files(
     design: &Design,
     answers: &[Answer],
     setting: &str,
     command: &str,
-) -> Result<String> {
+) -> Result<Files> {
+    let mut files = Files::new();
     let mut page = format!("{HEAD}<p class=note>{}</p>\n", escape(setting));
     for answer @ Answer { grade, reason, .. } in answers {
-        let variant = answer.variant_note(design);
+        let variant = escape(&answer.variant_note(design));
         writeln!(
             page,
             "<p class='verdict {grade:?}'><b>{grade}{variant}:</b> {}</p>",
@@ -32,21 +51,29 @@ pub(super) fn html(
         )?;
     }
     writeln!(page, "<p class=note>{}</p>", escape(&design.criterion.sentence()))?;
-    for answer in answers {
+    for (number, answer) in (1..).zip(answers) {
+        let suffix = if answers.len() > 1 { format!("-{number}") } else { String::new() };
+        let mut plots = Plots { files: &mut files, suffix };
         if let Some(case) = &answer.main {
-            page += &main_case(design, answer, case)?;
+            page += &main_case(design, answer, case, &mut plots)?;
         }
         if !answer.cases.is_empty() {
-            writeln!(page, "<h2>Attacks by liars{}</h2>", answer.variant_note(design))?;
-            page += &heat_map(design, answer)?;
+            writeln!(page, "<h2>Attacks by liars{}</h2>", escape(&answer.variant_note(design)))?;
+            page += &plots.keep("attacks", "svg", heat_map(design, answer)?);
         }
     }
     writeln!(page, "<h2>Repeat this study</h2>\n<pre>{}</pre>", escape(command))?;
-    Ok(page)
+    files.push(("report.html".into(), page.into()));
+    Ok(files)
 }
 
 /// The graph, the curves, the scores and the findings of a case.
-fn main_case(design: &Design, answer: &Answer, case: &Case) -> Result<String> {
+fn main_case(
+    design: &Design,
+    answer: &Answer,
+    case: &Case,
+    plots: &mut Plots<'_>,
+) -> Result<String> {
     let measure = design.criterion.scale.measure;
     let mut series = Vec::new();
     let mut rows = String::new();
@@ -68,18 +95,22 @@ fn main_case(design: &Design, answer: &Answer, case: &Case) -> Result<String> {
     for finding in &answer.findings {
         writeln!(findings, "<li>{}", escape(finding))?;
     }
+    plots.keep("curves", "csv", figures::curves_csv(&series)?);
+    let faulty = Vec::from_iter(case.liars.keys().copied());
     Ok(format!(
         "<h2>{liars}: {attack}{variant}</h2>\n<p class=note>{ingredients}</p>\n<div class=pair>\n\
          <figure>{graph}<figcaption>Faulty nodes are red, with a dashed border.</figcaption></figure>\n\
-         <figure>{curves}<figcaption>A line is the mean of the seeds, and its band reaches from the worst one to the best.\
+         <figure>{curves}<figcaption>A line is the mean of the seeds, and its band reaches from the worst one to the best. \
+         curves{suffix}.svg has this plot, and curves{suffix}.csv its numbers.\
          </figcaption></figure>\n\
-         <table><tr><th>{measure}<th>mean<th>worst<th>best{rows}</table>\n<ul>{findings}</ul>\n</div>\n",
+         <table><tr><th>{measure}<th>mean<th>worst<th>best<th>{LEFT_OUT}{rows}</table>\n<ul>{findings}</ul>\n</div>\n",
         liars = liars_text(case.liars.len()),
         attack = escape(&case.name),
-        variant = answer.variant_note(design),
+        variant = escape(&answer.variant_note(design)),
+        suffix = plots.suffix.clone(),
         ingredients = escape(&answer.ingredients),
-        graph = svg_with_faults(&design.topology, &Vec::from_iter(case.liars.keys().copied())),
-        curves = figures::curves(&series, measure)?,
+        graph = plots.keep("graph", "svg", svg_with_faults(&design.topology, &faulty)),
+        curves = plots.keep("curves", "svg", figures::curves(&series, measure)?),
         measure = measure.name(),
     ))
 }

@@ -8,14 +8,18 @@ use anyhow::{Result, anyhow, ensure};
 use parking_lot::Mutex;
 use rumormill::aggregation::Rule;
 use rumormill::data::shard::Shards;
-use rumormill::run::manifest::Founders;
+use rumormill::run::manifest::{Founders, Manifest};
+use rumormill::spsa::size::RoundPlan;
 use rumormill_topology::Topology;
 
 use super::args::StudyArgs;
-use super::python::PythonAttack;
+use super::outage::Outage;
+use super::python::{Function, PythonAttack, PythonRule, Role};
+use super::rule::StudyRule;
 use super::trial::{Kind, Trial, Variant};
 use super::{real, simulated};
 use crate::config::roles::Attack;
+use crate::console::usage;
 use crate::jobs::local::args::LocalArgs;
 use crate::jobs::local::plan::LocalPlan;
 use crate::member::earlier_model::with_earlier_model;
@@ -40,6 +44,7 @@ const PLANS_MAX: usize = 6;
 pub(super) struct Runner {
     pub(super) args: StudyArgs,
     pub(super) topology: Topology,
+    pub(super) outages: Vec<Outage>,
     /// Whether the runs that are under way are to end.
     pub(super) stop: Arc<AtomicBool>,
     /// Making a plan reads the data and searches a learning rate, so trials share them. The last
@@ -48,8 +53,9 @@ pub(super) struct Runner {
 }
 
 impl Runner {
-    pub(super) fn new(args: StudyArgs, topology: Topology) -> Runner {
-        Runner { args, topology, stop: Arc::default(), plans: Mutex::default() }
+    pub(super) fn new(args: StudyArgs, topology: Topology) -> Result<Runner> {
+        let outages = Outage::all(&args.crash, &args.split, &topology).map_err(usage)?;
+        Ok(Runner { args, topology, outages, stop: Arc::default(), plans: Mutex::default() })
     }
 
     pub(super) fn is_stopped(&self) -> bool {
@@ -66,10 +72,27 @@ impl Runner {
     }
 
     /// The aggregation rule of a variant.
-    pub(super) fn rule(&self, variant: Variant) -> Result<Rule> {
+    pub(super) fn rule(&self, variant: Variant) -> Result<StudyRule> {
+        if let Some(file) = self.own_rule(variant) {
+            return Ok(StudyRule::Python(file.into()));
+        }
         let manifest = self.first_plan(variant)?.prepared.manifest;
         let has_judge = manifest.sparse.is_some_and(|sparse| sparse.monna);
-        Ok(if has_judge { Rule::Nna } else { manifest.subspace.selection })
+        Ok(StudyRule::BuiltIn(if has_judge { Rule::Nna } else { manifest.subspace.selection }))
+    }
+
+    /// The file of a variant's rule, if a user has written it.
+    pub(super) fn own_rule(&self, variant: Variant) -> Option<&str> {
+        self.args.rules.get(variant.rule)?.file()
+    }
+
+    /// One line with a variant's gradients, rates and defense.
+    pub(super) fn ingredients(&self, variant: Variant) -> Result<String> {
+        let line = self.first_plan(variant)?.ingredients();
+        Ok(match self.own_rule(variant).zip(line.split_once("defense: ")) {
+            Some((file, (others, _))) => format!("{others}defense: the rule {file}"),
+            None => line,
+        })
     }
 
     fn slot(&self, key: PlanKey) -> PlanSlot {
@@ -97,7 +120,9 @@ impl Runner {
         let mut run = with_earlier_model(&self.args.local.run);
         run.seed = Some(seed);
         run.shards = self.shards(variant);
-        run.selection = self.args.rules.get(variant.rule).copied().or(run.selection);
+        if let Some(StudyRule::BuiltIn(rule)) = self.args.rules.get(variant.rule) {
+            run.selection = Some(*rule);
+        }
         // As in `local`, SPSA has MoNNA without audits.
         run.is_defended = is_defended && !run.is_spsa();
         if !is_defended {
@@ -108,8 +133,12 @@ impl Runner {
         let id = |node| if self.args.real { real::id(seed, node) } else { simulated::id(node) };
         let founders = Founders::Members((0..self.topology.node_count()).map(id).collect());
         let mut plan = LocalPlan::new(&args, &self.topology, founders)?;
-        plan.prepared.manifest.lab = true;
-        plan.prepared.manifest.subspace.overrides.is_unclipped = !is_defended;
+        let manifest = &mut plan.prepared.manifest;
+        manifest.lab = true;
+        manifest.subspace.overrides.is_unclipped = !is_defended;
+        if is_defended && self.own_rule(variant).is_some() {
+            share_all_directions(manifest)?;
+        }
         Ok(plan)
     }
 
@@ -124,19 +153,16 @@ impl Runner {
         plan.liars.clone_from(&trial.liars);
         plan.abstaining.clone_from(&trial.abstaining);
         plan.prepared.manifest.subspace.overrides.trusts_all = kind == Kind::Silent;
-        let mut attacks: BTreeMap<&str, Arc<PythonAttack>> = BTreeMap::new();
-        for (&node, attack) in &trial.liars {
-            let Attack::Python(path) = attack else { continue };
-            if !attacks.contains_key(path.as_str()) {
-                let stop = Arc::clone(&self.stop);
-                let started = PythonAttack::start(&self.args, path, seed, trial.liars.len(), stop)?;
-                attacks.insert(path, Arc::new(started));
-            }
-            plan.own_attacks.insert(node, attacks[path.as_str()].clone());
-        }
-        let failure = || attacks.values().find_map(|attack| attack.failure());
-        let run = if self.args.real { real::run } else { simulated::run };
-        let outcome = run(&plan, &|| self.is_stopped() || failure().is_some())?;
+        let functions = self.give_functions(&mut plan, trial);
+        let failure = || {
+            let of_model = || plan.prepared.task.learner.failure();
+            functions.iter().find_map(|function| function.failure()).or_else(of_model)
+        };
+        let is_over = || self.is_stopped() || failure().is_some();
+        let outcome = match self.args.real {
+            true => real::run(&plan, &is_over)?,
+            false => simulated::run_with_outages(&plan, &self.outages, &is_over)?,
+        };
         if self.is_stopped() {
             return Ok(None);
         }
@@ -149,4 +175,39 @@ impl Runner {
         );
         Ok(Some(outcome))
     }
+
+    /// Gives the plan of a trial the attacks and the rule that the user has written, and returns them.
+    fn give_functions(&self, plan: &mut LocalPlan, trial: &Trial) -> Vec<Arc<Function>> {
+        let new = |role, file| Function::new(&self.args, role, file, trial.seed, &self.stop);
+        let mut attacks = BTreeMap::new();
+        for (liar, (&node, attack)) in trial.liars.iter().enumerate() {
+            let Attack::Python(file) = attack else { continue };
+            let function = attacks.entry(file).or_insert_with(|| new(Role::Attack, file.as_str()));
+            let attack =
+                PythonAttack { function: Arc::clone(function), liar, liars: trial.liars.len() };
+            plan.own_attacks.insert(node, Arc::new(attack));
+        }
+        let rule = self.own_rule(trial.variant).filter(|_| trial.kind.has_rule());
+        let rule = rule.map(|file| new(Role::Rule, file));
+        if let Some(function) = &rule {
+            let overrides = &mut plan.prepared.manifest.subspace.overrides;
+            overrides.rule = Some(Arc::new(PythonRule::new(Arc::clone(function))));
+        }
+        attacks.into_values().chain(rule).collect()
+    }
+}
+
+/// Makes a run of SPSA one as the papers have it: all members probe the same directions, and their
+/// values reach the rule unchanged. Each makes as many probes as it would with MoNNA.
+fn share_all_directions(manifest: &mut Manifest) -> Result<()> {
+    let members = manifest.founders.count();
+    let probes = RoundPlan::new(manifest, members, None).map(|plan| plan.table.probes());
+    if let Some((spsa, probes)) = manifest.spsa.as_mut().zip(probes) {
+        spsa.probes = u16::try_from(probes)?;
+        spsa.fixed = true;
+    }
+    manifest.subspace.redundancy = u16::try_from(members)?;
+    manifest.subspace.selection = Rule::Mean;
+    manifest.subspace.overrides.is_unclipped = true;
+    Ok(())
 }

@@ -18,6 +18,7 @@ use rumormill_simulator::link::LinkModel;
 use rumormill_simulator::network::Simulation;
 use rumormill_simulator::trainer::{Auditors, LearningTask, ModelTrainer, NodeSpec};
 
+use super::outage::{Outage, Schedule};
 use crate::config::emulation::Impairment;
 use crate::config::fault::Lab;
 use crate::daemon::report::standstill::Standstill;
@@ -52,9 +53,19 @@ pub fn id(node: usize) -> NodeId {
 /// # Errors
 /// Those of [`network`].
 pub fn run(plan: &LocalPlan, is_stopped: &dyn Fn() -> bool) -> Result<Outcome> {
+    run_with_outages(plan, &[], is_stopped)
+}
+
+pub(super) fn run_with_outages(
+    plan: &LocalPlan,
+    outages: &[Outage],
+    is_stopped: &dyn Fn() -> bool,
+) -> Result<Outcome> {
     let round_s = STEP_S * f64::from(plan.prepared.manifest.local_steps());
     let limit = standstill_limit(&plan.args, &plan.topology, round_s, STANDSTILL_S);
-    Ok(observe(&mut network(plan)?, &plan.honest(), limit, is_stopped))
+    // A node that returns reads its log.
+    let mut network = started(plan, !outages.is_empty())?;
+    Ok(follow(&mut network, &plan.honest(), Schedule::new(outages), limit, is_stopped))
 }
 
 /// The started network of a plan whose nodes have the identities of [`id`].
@@ -62,6 +73,10 @@ pub fn run(plan: &LocalPlan, is_stopped: &dyn Fn() -> bool) -> Result<Outcome> {
 /// # Errors
 /// The plan has scripts, or its rows cannot be dealt to its nodes.
 pub fn network(plan: &LocalPlan) -> Result<Network> {
+    started(plan, false)
+}
+
+fn started(plan: &LocalPlan, keeps_logs: bool) -> Result<Network> {
     let manifest = &plan.prepared.manifest;
     let mut configs = plan.configs(&Vec::from_iter((0..plan.topology.node_count()).map(id)));
     for config in &mut configs {
@@ -80,7 +95,7 @@ pub fn network(plan: &LocalPlan) -> Result<Network> {
         manifest.seed,
         trainer(plan)?,
     );
-    network.keeps_logs = false;
+    network.keeps_logs = keeps_logs;
     if let Some(row_s) = manifest.spsa.and(modelled_row_s(&**plan.prepared.task.objective()?)) {
         for node in &mut network.nodes {
             node.pass_time = Time::from_secs_f64(row_s * f64::from(manifest.batch.div_ceil(4)));
@@ -152,6 +167,16 @@ pub fn observe(
     limit: Duration,
     is_stopped: &dyn Fn() -> bool,
 ) -> Outcome {
+    follow(network, honest, Schedule::new(&[]), limit, is_stopped)
+}
+
+fn follow(
+    network: &mut Network,
+    honest: &[usize],
+    mut outages: Schedule<'_>,
+    limit: Duration,
+    is_stopped: &dyn Fn() -> bool,
+) -> Outcome {
     let mut scratch = Scratch::default();
     let mut score = |network: &Network, node: usize| {
         let trainer = &network.trainer;
@@ -175,6 +200,12 @@ pub fn observe(
             honest.iter().copied().filter(|&node| network.nodes[node].protocol.is_some()),
         );
         let mut goes_on = network.is_planned();
+        if goes_on {
+            // A standstill counts only after the last node has returned.
+            for standstill in &mut standstills {
+                standstill.begin_anew(Duration::from_nanos(until.0));
+            }
+        }
         let Some(&first) = up.first() else {
             if goes_on {
                 continue;
@@ -189,7 +220,8 @@ pub fn observe(
         let witness = network.protocol(first);
         observer.observe(witness);
         let rounds = witness.training().round().0;
-        let stride = witness.state().rounds(&network.manifest).div_ceil(CURVE_POINTS);
+        let all = witness.state().rounds(&network.manifest);
+        let stride = all.div_ceil(CURVE_POINTS);
         if !goes_on || rounds >= curve[curve.len() - 1].0 + stride {
             curve.push((rounds, score(network, first)));
         }
@@ -203,6 +235,7 @@ pub fn observe(
                 members: observer.treatments(witness),
             };
         }
+        outages.advance(network, rounds, all);
     }
 }
 

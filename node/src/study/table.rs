@@ -13,7 +13,7 @@ use crate::verdict::outcome::End;
 #[derive(Serialize)]
 struct Row {
     run: Kind,
-    rule: Rule,
+    rule: String,
     shards: String,
     attack: String,
     liars: usize,
@@ -33,8 +33,8 @@ pub(super) fn csv(runner: &Runner, design: &Design, results: &Results) -> Result
     let mut table = csv::Writer::from_writer(Vec::new());
     for trial in design.trials(results) {
         let Some(outcome) = results.get(&trial.key()) else { continue };
-        let nodes = trial.liars.keys().chain(&trial.abstaining);
-        let names = Vec::from_iter(nodes.map(|&node| design.topology.name(node)));
+        let names =
+            Vec::from_iter(trial.faulty().into_iter().map(|node| design.topology.name(node)));
         let mut attacks = Vec::from_iter(trial.liars.values().map(ToString::to_string));
         if attacks.iter().all(|attack| *attack == attacks[0]) {
             attacks.truncate(1);
@@ -44,9 +44,9 @@ pub(super) fn csv(runner: &Runner, design: &Design, results: &Results) -> Result
         table.serialize(Row {
             run: trial.kind,
             rule: if trial.kind == Kind::Undefended {
-                Rule::Mean
+                Rule::Mean.to_string()
             } else {
-                runner.rule(trial.variant)?
+                spreadsheet_cell(&runner.rule(trial.variant)?.to_string())
             },
             shards: runner.shards(trial.variant).to_string(),
             attack: spreadsheet_cell(&attacks.join("|")),

@@ -24,10 +24,15 @@ pub(super) enum Kind {
 impl Kind {
     pub(super) const ALL: [Kind; 4] = [Kind::Clean, Kind::Silent, Kind::Attacked, Kind::Undefended];
 
+    /// Whether a user's rule acts in it. Where the liars abstain, the mean is what a perfect rule would give.
+    pub(super) fn has_rule(self) -> bool {
+        matches!(self, Kind::Clean | Kind::Attacked)
+    }
+
     pub(super) fn name(self) -> &'static str {
         match self {
             Kind::Clean => "clean",
-            Kind::Silent => "liars silent",
+            Kind::Silent => "liars abstain",
             Kind::Attacked => "attacked",
             Kind::Undefended => "attacked, no defense",
         }
@@ -85,6 +90,11 @@ impl Case {
 }
 
 impl Trial {
+    /// The nodes that attack or abstain.
+    pub(super) fn faulty(&self) -> Vec<usize> {
+        self.liars.keys().chain(&self.abstaining).copied().collect()
+    }
+
     /// What identifies it within its study.
     pub(super) fn key(&self) -> String {
         let Trial { variant: Variant { rule, shards }, kind, seed, liars, abstaining } = self;
@@ -94,9 +104,14 @@ impl Trial {
         format!("{}{nodes}; seed {seed}; rule {rule}; shards {shards}", kind.name())
     }
 
-    /// Whether the trial with this key has this attack.
-    pub(super) fn has_attack(key: &str, attack: &str) -> bool {
-        key.contains(&format!(":{attack}"))
+    /// What the keys of all trials with this attack contain.
+    pub(super) fn mark_of_attack(attack: &str) -> String {
+        format!(":{attack}")
+    }
+
+    /// What the keys of all trials with the rule at this place of `--rules` contain.
+    pub(super) fn mark_of_rule(place: usize) -> String {
+        format!("; rule {place};")
     }
 }
 

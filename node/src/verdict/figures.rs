@@ -81,10 +81,19 @@ pub(crate) fn curves(series: &[Series<'_>], measure: Measure) -> Result<String> 
         _ => format!("held-out {}", measure.name()),
     };
     let mut svg = String::new();
-    let area = SVGBackend::with_string(&mut svg, (680, 400)).into_drawing_area();
+    let area = SVGBackend::with_string(&mut svg, (680, 430)).into_drawing_area();
     area.fill(&WHITE)?;
+    // The legend has a line of its own, so it covers no curve.
+    let mut left = 16;
+    for &Series { name, color, .. } in series {
+        area.draw(&PathElement::new([(left, 20), (left + 20, 20)], color.stroke_width(3)))?;
+        let style = TextStyle::from(FONT).pos(Pos::new(HPos::Left, VPos::Center));
+        area.draw_text(name, &style, (left + 26, 20))?;
+        left += 52 + 8 * name.chars().count() as i32;
+    }
     let mut chart = ChartBuilder::on(&area)
         .margin(16)
+        .margin_top(46)
         .x_label_area_size(44)
         .y_label_area_size(56)
         .build_cartesian_2d(0.0..last, low..high)?;
@@ -97,27 +106,30 @@ pub(crate) fn curves(series: &[Series<'_>], measure: Measure) -> Result<String> 
         .max_light_lines(0)
         .bold_line_style(BLACK.mix(0.08))
         .draw()?;
-    for (&Series { name, color, .. }, spreads) in series.iter().zip(&spreads) {
+    for (&Series { color, .. }, spreads) in series.iter().zip(&spreads) {
         let line = |score: fn(&Spread) -> f64| {
             spreads.iter().map(move |spread| (spread.round, score(spread).clamp(low, high)))
         };
         let band =
             Vec::from_iter(line(|spread| spread.low).chain(line(|spread| spread.high).rev()));
         chart.draw_series([Polygon::new(band, color.mix(0.18))])?;
-        chart
-            .draw_series(LineSeries::new(line(|spread| spread.mean), color.stroke_width(2)))?
-            .label(name)
-            .legend(move |(x, y)| PathElement::new([(x, y), (x + 20, y)], color.stroke_width(3)));
+        chart.draw_series(LineSeries::new(line(|spread| spread.mean), color.stroke_width(2)))?;
     }
-    chart
-        .configure_series_labels()
-        .position(SeriesLabelPosition::LowerRight)
-        .label_font(FONT)
-        .background_style(WHITE.mix(0.7))
-        .draw()?;
     area.present()?;
     drop((chart, area));
     Ok(svg)
+}
+
+/// The points that [`curves`] draws, as CSV.
+pub(crate) fn curves_csv(series: &[Series<'_>]) -> Result<String> {
+    let mut table = csv::Writer::from_writer(Vec::new());
+    table.write_record(["run", "round", "mean", "worst", "best"])?;
+    for own in series {
+        for Spread { round, low, mean, high } in own.spreads() {
+            table.serialize((own.name, round, mean, low, high))?;
+        }
+    }
+    Ok(String::from_utf8(table.into_inner()?)?)
 }
 
 /// A cell of a heat map.

@@ -1,10 +1,9 @@
 //! What came of one run, whether its nodes were real or simulated.
 
-use rumormill::data::listed;
 use rumormill_topology::Topology;
 use serde::{Deserialize, Serialize};
 
-use crate::config::roles::{Liars, label};
+use crate::config::roles::{Liars, NAMED_MAX, label};
 use crate::daemon::report::summary::NodeSummary;
 use crate::daemon::report::treatment::Treatment;
 
@@ -109,28 +108,62 @@ impl Outcome {
         })
     }
 
-    /// Sentences about the nodes that were left out or excluded: one for each liar, and one for all
-    /// honest nodes.
-    pub(crate) fn findings(&self, topology: &Topology, liars: &Liars) -> Vec<String> {
-        let mut findings = Vec::new();
-        for (&node, attack) in liars {
-            let fate = match self.members.get(node).and_then(|member| self.fate(member)) {
-                Some(fate) => fate,
-                None => "neither left out nor excluded".into(),
-            };
-            findings.push(format!("Faulty {} ({attack}) was {fate}.", label(topology, node)));
+    /// The part of their rounds in which the nodes besides the `faulty` ones were left out or excluded.
+    pub(crate) fn left_out_share(&self, faulty: &[usize]) -> f64 {
+        let honest = || self.members.iter().enumerate().filter(|(node, _)| !faulty.contains(node));
+        let rounds: u64 = honest().map(|(_, member)| self.rounds_without_weight(member)).sum();
+        rounds as f64 / (honest().count() as u64 * self.rounds).max(1) as f64
+    }
+
+    fn rounds_without_weight(&self, member: &Treatment) -> u64 {
+        let excluded =
+            member.excluded_from_round.map_or(0, |from| self.rounds.saturating_sub(from));
+        (member.rounds_left_out + excluded).min(self.rounds)
+    }
+
+    /// One sentence about many liars.
+    fn of_many(&self, liars: &Liars) -> String {
+        let members = || liars.keys().filter_map(|&node| self.members.get(node));
+        let mut rounds = Vec::from_iter(members().map(|member| self.rounds_without_weight(member)));
+        rounds.sort_unstable();
+        let count = liars.len();
+        match rounds[..] {
+            [] | [.., 0] => format!("None of the {count} faulty nodes was left out or excluded."),
+            _ => format!(
+                "The {count} faulty nodes had no weight in {} to {} of {} rounds, with a median of {}; excluded for good: {}.",
+                rounds[0],
+                rounds[rounds.len() - 1],
+                self.rounds,
+                rounds[rounds.len() / 2],
+                members().filter_map(|member| member.excluded_from_round).count()
+            ),
         }
+    }
+
+    /// Sentences about the nodes that were left out or excluded: one for each of a few liars, and one
+    /// for all honest nodes.
+    pub(crate) fn findings(&self, topology: &Topology, liars: &Liars) -> Vec<String> {
+        let of_liar = |(&node, attack)| {
+            let fate = self.members.get(node).and_then(|member| self.fate(member));
+            let fate = fate.unwrap_or_else(|| "neither left out nor excluded".into());
+            format!("Faulty {} ({attack}) was {fate}.", label(topology, node))
+        };
+        let mut findings = match liars.len() {
+            ..=NAMED_MAX => liars.iter().map(of_liar).collect(),
+            _ => vec![self.of_many(liars)],
+        };
         let mut honest = Vec::from_iter(self.honest(liars));
         honest.sort_by_key(|(_, own)| {
             std::cmp::Reverse((own.excluded_from_round.is_some(), own.rounds_left_out))
         });
-        let wronged = listed(honest.into_iter().filter_map(|(node, own)| {
-            Some(format!("{} was {}", label(topology, node), self.fate(own)?))
-        }));
-        findings.push(if wronged.is_empty() {
-            "No honest node was left out or excluded.".into()
-        } else {
-            format!("Of the honest nodes, {wronged}.")
+        let fate = |(node, own)| Some(format!("{} was {}", label(topology, node), self.fate(own)?));
+        let wronged = Vec::from_iter(honest.into_iter().filter_map(fate));
+        findings.push(match wronged.len() {
+            0 => "No honest node was left out or excluded.".into(),
+            1 | 2 => format!("Of the honest nodes, {}.", wronged.join(", and ")),
+            count => {
+                format!("{count} honest nodes were left out or excluded. At worst, {}.", wronged[0])
+            }
         });
         findings
     }

@@ -28,7 +28,7 @@ use crate::base::id::{NodeId, RunId};
 use crate::base::keys::Scheme;
 use crate::consensus::voters::VoteRule;
 use crate::data::schema::Schema;
-use crate::model::objective::SCRIPT;
+use crate::model::objective::{ModelSpec, SCRIPT};
 use crate::run::continuation::{Continuation, Succession};
 use crate::run::failure::Baseline;
 use crate::run::{guard, stopping};
@@ -410,6 +410,11 @@ impl Manifest {
     /// Whether each member trains in a loop of its own, with its own optimizer and data.
     pub fn has_scripts(&self) -> bool {
         self.model == SCRIPT
+    }
+
+    /// Whether a program of each member has the model and the rows.
+    pub fn has_program(&self) -> bool {
+        matches!(self.model.parse(), Ok(ModelSpec::Program { .. }))
     }
 
     /// The learning rate of the first round.

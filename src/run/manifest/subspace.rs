@@ -1,5 +1,7 @@
 //! The settings of the subspace method, and what follows from them.
 
+use std::sync::Arc;
+
 use serde::{Deserialize, Serialize};
 use smart_default::SmartDefault;
 
@@ -92,11 +94,11 @@ pub struct Subspace {
 
 /// Changes of the aggregation, for experiments. No file and no message has them, so they are no
 /// part of a run's identity, and all values of this type are equal.
-#[derive(Clone, Copy, Default, derive_more::Debug)]
+#[derive(Clone, Default, derive_more::Debug)]
 pub struct Overrides {
     /// A rule that a user has written. It replaces [`Subspace::selection`].
     #[debug(skip)]
-    pub rule: Option<&'static dyn Aggregator>,
+    pub rule: Option<Arc<dyn Aggregator + Send>>,
     /// Whether large records stay unclipped, to show what an attack does without any defense.
     pub is_unclipped: bool,
     /// Whether no member is left out, to show what a defense without mistakes would reach.
@@ -174,12 +176,14 @@ impl Manifest {
     }
 
     /// The aggregation rule.
-    pub fn rule(&self) -> &'static dyn Aggregator {
+    pub fn rule(&self) -> &dyn Aggregator {
         if self.has_ratings() {
             return &Opposition;
         }
-        let named = || (self.ruleset().subspace.aggregator)(self.subspace.selection);
-        self.subspace.overrides.rule.unwrap_or_else(named)
+        match &self.subspace.overrides.rule {
+            Some(own) => &**own,
+            None => (self.ruleset().subspace.aggregator)(self.subspace.selection),
+        }
     }
 
     /// Number of slots with which all assignments of a round begin.

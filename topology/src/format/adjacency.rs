@@ -5,9 +5,9 @@
 //! - Without names, the nodes are "0", "1", ….
 //! - Names are in the first row if it contains a word or if its first cell is empty.
 //! - A first column repeats the names if the matrix would not be square otherwise.
-//! - The corner may say what the cells are: `adjacency` (every value except 0 is an edge) or `rate`.
+//! - The corner may say what the cells are: `adjacency` (every value except 0 is an edge), `rate`, `latency_ms` or `loss`.
 //! - Without such a corner, the cells are edges if all are 0 or 1. Otherwise they are rates.
-//! - An empty cell is 0.
+//! - An empty cell is 0. A computed matrix may have rounding errors, in its symmetry and in its zeros.
 
 use std::borrow::Cow;
 use std::collections::BTreeMap;
@@ -16,6 +16,12 @@ use super::{ParseError, Parsed, Source};
 use crate::graph::{
     Attributes, EDGES_MAX, NODES_MAX, Topology, TopologyBuilder, TopologyError, Warning,
 };
+
+/// Two cells are equal if they differ by at most this part. 32-bit floats have seven digits.
+const ASYMMETRY_MAX: f64 = 1e-5;
+
+/// A cell below this part of the largest one is a rounded zero, unless the corner names an attribute.
+const ZERO_MAX: f64 = 1e-9;
 
 pub(super) fn detect(content: &str) -> bool {
     let mut lines = rows_of(content).map(|(_, line)| line);
@@ -48,7 +54,9 @@ pub(super) fn read(source: &Source<'_>) -> Result<Parsed, ParseError> {
     let separator = separator(source.content);
     let first: Vec<_> = cells(first, first_start, separator).take(NODES_MAX + 2).collect();
     let is_header = first.first().is_some_and(|corner| corner.text.is_empty())
-        || first.iter().any(|cell| cell.text.parse::<f64>().is_err());
+        || first
+            .iter()
+            .any(|cell| source.plain_number(&cell.text, separator).parse::<f64>().is_err());
     let is_header = is_header && !first.iter().all(|cell| cell.text.is_empty());
 
     let mut builder;
@@ -65,7 +73,7 @@ pub(super) fn read(source: &Source<'_>) -> Result<Parsed, ParseError> {
         builder = TopologyBuilder::new();
         for cell in &first[usize::from(has_row_names)..] {
             builder
-                .add_node(name_in(&cell.text))
+                .add_node(&name_in(&cell.text))
                 .map_err(|error| source.refuse(cell.offset, error))?;
         }
     } else {
@@ -77,15 +85,19 @@ pub(super) fn read(source: &Source<'_>) -> Result<Parsed, ParseError> {
     if entries.extract_if(.., |(row, column), _| row == column).count() > 0 {
         builder.warnings.push(Warning::DiagonalIgnored);
     }
-    let as_rates = match corner.as_str() {
-        "adjacency" => false,
-        "rate" => true,
-        _ => entries.values().any(|entry| entry.value != 1.0),
-    };
+    let is_named = corner == "adjacency" || Attributes::default().field(&corner).is_some();
+    if !is_named {
+        let finite = entries.values().map(|entry| entry.value).filter(|value| value.is_finite());
+        let zero = ZERO_MAX * finite.fold(0.0, f64::max);
+        entries.retain(|_, entry| entry.value.is_nan() || entry.value.abs() > zero);
+        builder.has_bare_rates = entries.values().any(|entry| entry.value != 1.0);
+    }
+    let attribute = if builder.has_bare_rates { "rate" } else { &corner };
     for (&(row, column), entry) in &entries {
         let name = |i| builder.name(i).unwrap_or_default().to_owned();
         let mirrored = entries.get(&(column, row)).map_or(0.0, |entry| entry.value);
-        if mirrored != entry.value {
+        let is_symmetric = (mirrored - entry.value).abs() <= ASYMMETRY_MAX * mirrored.abs();
+        if !is_symmetric && mirrored != entry.value {
             let (row, column) = (name(row), name(column));
             return Err(source.expected_but(
                 entry.offset,
@@ -97,13 +109,15 @@ pub(super) fn read(source: &Source<'_>) -> Result<Parsed, ParseError> {
             ));
         }
         if row < column {
-            let rate = as_rates.then_some(entry.value);
+            let mut attributes = Attributes::default();
+            if let Some(field) = attributes.field(attribute) {
+                *field = Some(entry.value);
+            }
             builder
-                .add_edge(row, column, Attributes { rate, ..Attributes::default() })
+                .add_edge(row, column, attributes)
                 .map_err(|error| source.refuse(entry.offset, error))?;
         }
     }
-    builder.has_bare_rates = as_rates && corner != "rate";
     source.finish(builder)
 }
 
@@ -130,7 +144,7 @@ fn read_entries<'a>(
         }
         let mut cells = cells(line, start, separator);
         if has_row_names {
-            let cell = cells.next().filter(|cell| builder.node(name_in(&cell.text)) == Some(row));
+            let cell = cells.next().filter(|cell| builder.node(&name_in(&cell.text)) == Some(row));
             if cell.is_none() {
                 let name = builder.name(row).unwrap_or_default();
                 return Err(source.expected(start, format!("the row of {name:?}")));
@@ -142,7 +156,8 @@ fn read_entries<'a>(
                 return Err(source.expected(cell.offset, format!("{nodes} cells in the row")));
             }
             if !matches!(&*cell.text, "0" | "") {
-                let value: f64 = plain_number(&cell.text, separator)
+                let value: f64 = source
+                    .plain_number(&cell.text, separator)
                     .parse()
                     .map_err(|_| source.expected(cell.offset, "a number or an empty cell"))?;
                 if value != 0.0 {
@@ -170,8 +185,15 @@ fn read_entries<'a>(
 fn separator(content: &str) -> char {
     let line = rows_of(content).next().map_or("", |(_, line)| line);
     let count = |separator: &char| line.matches(*separator).count();
+    // Decimal commas can outnumber the separators, but these are equally many in each row.
+    let is_even = |separator: &char| {
+        let first = count(separator);
+        first > 0 && rows_of(content).all(|(_, row)| row.matches(*separator).count() == first)
+    };
     // Of several equal ones, `max_by_key` takes the last.
-    ['\t', ';', ','].into_iter().max_by_key(count).filter(|found| count(found) > 0).unwrap_or(' ')
+    let most = || ['\t', ';', ','].into_iter().max_by_key(count).filter(|found| count(found) > 0);
+    let even = ['\t', ';'].into_iter().find(is_even).filter(|_| !line.contains(",\t"));
+    even.or_else(most).unwrap_or(' ')
 }
 
 /// Whether each line begins with two names, as in a list of edges.
@@ -182,14 +204,6 @@ pub(super) fn has_names_alone(content: &str) -> bool {
         let mut cells = cells(line, 0, separator).take(2).map(is_name);
         (cells.next(), cells.next()) == (Some(true), Some(true))
     })
-}
-
-/// A number with a decimal point. Where no comma separates cells, it can be a decimal one.
-pub(super) fn plain_number(text: &str, separator: char) -> Cow<'_, str> {
-    match separator {
-        ',' => Cow::Borrowed(text),
-        _ => Cow::Owned(text.replacen(',', ".", 1)),
-    }
 }
 
 /// The lines below the header that `numpy.savetxt` writes as a comment, with their byte offsets.
@@ -275,9 +289,11 @@ pub(super) fn write(topology: &Topology) -> String {
     text
 }
 
-/// A name as a cell. It is quoted if it would be misread otherwise, and gets an apostrophe if a spreadsheet would compute it.
+/// A name as a cell. It is quoted if it would be misread otherwise, and gets an apostrophe where a spreadsheet would compute it.
+/// In many countries, spreadsheets begin a new cell at each semicolon.
 fn quote(name: &str) -> String {
-    let cell = format!("{}{name}", if is_formula(name) { "'" } else { "" });
+    let guarded = |part| format!("{}{part}", if is_formula(part) { "'" } else { "" });
+    let cell = Vec::from_iter(name.split(';').map(guarded)).join(";");
     match cell.contains([',', '"']) || cell.trim() != cell {
         true => format!("\"{}\"", cell.replace('"', "\"\"")),
         false => cell,
@@ -291,8 +307,11 @@ fn is_formula(cell: &str) -> bool {
 }
 
 /// The name in a cell that [`quote`] may have written.
-fn name_in(cell: &str) -> &str {
-    cell.strip_prefix('\'').filter(|name| is_formula(name)).unwrap_or(cell)
+fn name_in(cell: &str) -> String {
+    let parts = cell
+        .split(';')
+        .map(|part| part.strip_prefix('\'').filter(|name| is_formula(name)).unwrap_or(part));
+    Vec::from_iter(parts).join(";")
 }
 
 #[cfg(test)]

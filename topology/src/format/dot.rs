@@ -198,15 +198,18 @@ impl<'a> Parser<'a> {
         let count = self.builder.node_count();
         let is_number = |i| self.builder.name(i).is_some_and(|name| name.parse::<usize>().is_ok());
         if !(0..count).all(is_number) {
+            self.builder.labels = std::mem::take(&mut self.node_labels);
             return;
         }
         if self.builder.weights.is_empty() {
             self.builder.weights = std::mem::take(&mut self.edge_labels);
         }
-        let labels: Vec<String> = std::mem::take(&mut self.node_labels).into_values().collect();
+        let labels: Vec<String> = self.node_labels.values().cloned().collect();
         // Nodes without a weight have the label "()".
         if labels.len() == count && labels.iter().any(|label| label != "()") {
             self.builder.name_by(&labels);
+        } else if labels.len() < count {
+            self.builder.labels = std::mem::take(&mut self.node_labels);
         }
     }
 

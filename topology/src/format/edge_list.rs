@@ -18,7 +18,7 @@
 //! - A file with a header line such as `source,target,weight` is read as a table. Other words in a header cannot be
 //!   told from an edge, so they only get a warning.
 
-use super::adjacency::{lines, plain_number};
+use super::adjacency::lines;
 use super::edge_table;
 use super::json::{members_of, quote};
 use super::{ParseError, Parsed, Source};
@@ -190,7 +190,9 @@ impl<'a> Line<'a> {
             Some(_) => {
                 let start = self.offset;
                 let number = self.word();
-                let rate = plain_number(number.trim(), self.separator.unwrap_or(','))
+                let rate = self
+                    .source
+                    .plain_number(number.trim(), self.separator.unwrap_or(','))
                     .parse()
                     .map_err(|_| self.source.expected(start, "a rate or a {…} of attributes"))?;
                 builder.has_bare_rates = true;

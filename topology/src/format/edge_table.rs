@@ -12,7 +12,7 @@
 //! - Gephi's column `type` says whether an edge is directed. Other columns are ignored.
 //! - Cells are separated by commas, semicolons, tabs or blanks, as in the header. An empty cell is an unknown value.
 
-use super::adjacency::{cells, lines, plain_number};
+use super::adjacency::{cells, lines};
 use super::{ParseError, Parsed, Source};
 use crate::graph::{Attributes, TopologyBuilder, Weights};
 
@@ -132,7 +132,11 @@ impl TableHeader {
             };
             let mut set = |name: &str| {
                 source
-                    .set_attribute(&mut attributes, name, &plain_number(&cell.text, self.separator))
+                    .set_attribute(
+                        &mut attributes,
+                        name,
+                        &source.plain_number(&cell.text, self.separator),
+                    )
                     .map_err(|()| source.expected(cell.offset, format!("a number for {name}")))
             };
             match column {
@@ -145,7 +149,8 @@ impl TableHeader {
                 _ if cell.text.is_empty() => {}
                 ColumnRole::Attribute(name) => set(name)?,
                 ColumnRole::Weight => {
-                    weight = Some(Weights::number(&plain_number(&cell.text, self.separator)));
+                    weight =
+                        Some(Weights::number(&source.plain_number(&cell.text, self.separator)));
                 }
             }
         }

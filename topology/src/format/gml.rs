@@ -62,6 +62,9 @@ pub(super) fn read(source: &Source<'_>) -> Result<Parsed, ParseError> {
     let mut places = BTreeMap::new();
     for (offset, id, label) in &nodes {
         let name = label.as_ref().filter(|_| has_labels).unwrap_or(id);
+        builder
+            .labels
+            .extend(label.as_ref().map(|label| (builder.node_count(), label.to_string())));
         let place = builder.add_node(name).map_err(|error| source.refuse(*offset, error))?;
         if places.insert(id, place).is_some() {
             let error = TopologyError::DuplicateNode { name: id.to_string() };

@@ -58,6 +58,12 @@ pub(super) fn read(source: &Source<'_>) -> Result<Parsed, ParseError> {
     let mut builder = TopologyBuilder::new();
     let mut places = BTreeMap::new();
     let names = igraph_names(graph).or_else(|| yed_names(graph));
+    let is_label = |key: &Node<'_, '_>| {
+        let name = key.attribute("attr.name").unwrap_or_default();
+        name.eq_ignore_ascii_case("label") || name.eq_ignore_ascii_case("name")
+    };
+    let label_keys = root.children().filter(is_label).filter_map(|key| key.attribute("id"));
+    let label_keys = BTreeSet::from_iter(label_keys);
     let elements = || graph.children().filter(Node::is_element);
     for node in elements().filter(|node| node.has_tag_name("node")) {
         if let Some(inner) = node.children().find(|child| child.has_tag_name("graph")) {
@@ -67,6 +73,10 @@ pub(super) fn read(source: &Source<'_>) -> Result<Parsed, ParseError> {
         let id = required(source, node, "id")?;
         let name = names.as_ref().map_or(id, |names| names[builder.node_count()]);
         let place = builder.add_node(name).map_err(|error| source.refuse(offset, error))?;
+        let mut all_data = node.children();
+        let label =
+            all_data.find(|data| data.attribute("key").is_some_and(|key| label_keys.contains(key)));
+        builder.labels.extend(label.and_then(|label| Some((place, label.text()?.to_owned()))));
         if places.insert(id, place).is_some() {
             let error = TopologyError::DuplicateNode { name: id.to_owned() };
             return Err(source.refuse(offset, error));

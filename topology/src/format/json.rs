@@ -6,10 +6,47 @@ use std::collections::BTreeMap;
 use serde::Deserialize;
 use serde_json::value::RawValue;
 
+use super::unknown::is_harmless;
 use super::{Format, ParseError, Source, line_start};
 use crate::graph::{Attributes, Weights, bare_number};
 
 pub(super) type Members<'a> = BTreeMap<String, &'a RawValue>;
+
+/// Values are searched down to this depth of enums, structs and tuples.
+const DEPTH_MAX: usize = 8;
+
+/// A number, text or truth value within others.
+pub(super) struct Leaf<'a> {
+    /// The keys that lead to it, as in `Wan.latency_ms` or `Wan[0]`.
+    pub(super) path: String,
+    pub(super) text: &'a str,
+}
+
+/// The leaves of the value at this path. Null is none, and a value that lies too deep counts as the number 0.
+pub(super) fn leaves<'a>(path: &str, raw: &'a RawValue) -> Vec<Leaf<'a>> {
+    let mut found = Vec::new();
+    let mut open = vec![(path.to_owned(), raw, 0)];
+    while let Some((path, raw, depth)) = open.pop() {
+        let text = raw.get();
+        if !text.starts_with(['{', '[']) {
+            found.extend((text != "null").then_some(Leaf { path, text }));
+        } else if depth == DEPTH_MAX {
+            found.push(Leaf { path: path + "…", text: "0" });
+        } else if let Ok(members) = serde_json::from_str::<Members>(text) {
+            let inner = |(key, raw)| (format!("{}.{key}", shortened(&path)), raw, depth + 1);
+            open.extend(members.into_iter().rev().map(inner));
+        } else if let Ok(elements) = serde_json::from_str::<Vec<&RawValue>>(text) {
+            let inner = |(index, raw)| (format!("{}[{index}]", shortened(&path)), raw, depth + 1);
+            open.extend(elements.into_iter().enumerate().rev().map(inner));
+        }
+    }
+    found
+}
+
+/// Each leaf has a copy of its path, so a long key must not be copied whole.
+fn shortened(path: &str) -> &str {
+    path.char_indices().nth(64).map_or(path, |(end, _)| &path[..end])
+}
 
 /// Decides which of the two JSON formats the text looks like.
 pub(super) fn detect(content: &str) -> Format {
@@ -97,18 +134,39 @@ impl<'a> Source<'a> {
         members: &Members<'a>,
     ) -> Result<(Attributes, Option<f64>), ParseError> {
         let mut attributes = Attributes::default();
+        let mut others = Vec::new();
         for (name, raw) in members {
             if let Some(field) = attributes.field(name) {
                 *field = self.json(bare_number(raw.get()), &format!("a number for {name}"))?;
-            } else {
-                self.unknown.note(name, raw.get());
+            } else if name == "weight" || !is_harmless(name) {
+                others.extend(leaves(name, raw));
             }
         }
+        self.add_nested(&mut attributes, others);
         let weight = members.get("weight").map(|raw| raw.get()).filter(|text| *text != "null");
         Ok((attributes, weight.map(Weights::number)))
     }
 
-    /// The weight of a petgraph edge: an object with attributes, or a number. Other values are ignored.
+    /// Adds the attributes that lie deeper, as in the variant of an enum. An attribute with several
+    /// values has no clear meaning. It is noted as unknown, like all other numbers.
+    fn add_nested(&self, attributes: &mut Attributes, mut leaves: Vec<Leaf<'_>>) {
+        for name in ["rate", "latency_ms", "loss"] {
+            let is_named = |leaf: &Leaf<'_>| leaf.path.rsplit('.').next() == Some(name);
+            let named = leaves.iter().filter(|leaf| is_named(leaf));
+            let mut values = named.map(|leaf| Weights::number(leaf.text));
+            let Some(field) = attributes.field(name) else { continue };
+            let Some(value) = field.or_else(|| values.next()) else { continue };
+            if !value.is_nan() && values.all(|other| other == value) {
+                *field = Some(value);
+                leaves.retain(|leaf| !is_named(leaf));
+            }
+        }
+        for leaf in leaves {
+            self.unknown.note(&leaf.path, leaf.text);
+        }
+    }
+
+    /// The weight of a petgraph edge, in any shape that serde gives it. A bare number is its `weight`.
     pub(super) fn json_weight(
         &self,
         raw: &'a RawValue,
@@ -118,7 +176,11 @@ impl<'a> Source<'a> {
             Some(b'-' | b'0'..=b'9') => {
                 Ok((Attributes::default(), Some(Weights::number(raw.get()))))
             }
-            _ => Ok((Attributes::default(), None)),
+            _ => {
+                let mut attributes = Attributes::default();
+                self.add_nested(&mut attributes, leaves("the weight", raw));
+                Ok((attributes, None))
+            }
         }
     }
 }

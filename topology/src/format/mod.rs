@@ -4,7 +4,7 @@
 //! line, the column and what was expected. No reader is recursive. Memory is limited by the length of the text
 //! ([`CONTENT_LEN_MAX`]) and by the limits of a topology.
 //!
-//! A graph has the same meaning in every format. It is undirected and has no self-loops. Repeated edges are merged. The
+//! A graph has the same meaning in every format. It is undirected. Self-loops are left out, and repeated edges are merged. The
 //! edge attributes are `rate`, `latency_ms` and `loss`. `weight` is the rate of an edge without `rate`, unless one such
 //! weight is no number above 0. Other attributes are ignored. A file without any edge is refused, because it is usually a
 //! file of another format.
@@ -16,16 +16,17 @@
 //! | GraphML | yes | all | yes | yes |
 //! | DOT | yes | all | a subset | yes |
 //! | edge list | yes | all | yes | yes |
-//! | adjacency CSV | yes | the rate, if every edge has one | yes | yes |
+//! | adjacency CSV | yes | reads any one; writes the rate, if every edge has one | yes | yes |
 //! | GML | yes | all | yes | no |
 //! | adjacency list | yes | none | yes | no |
 //! | graph6 | no | none | yes | no |
 //! | sparse6 | no | none | yes | no |
 //!
-//! Some other formats are refused by name: digraph6, incremental sparse6, Pajek, Matrix Market and LGL.
+//! Other known formats are refused by name, with a way out.
 
 mod adjacency;
 mod adjacency_list;
+mod decimal;
 mod dot;
 mod edge_list;
 mod edge_table;
@@ -47,6 +48,7 @@ use std::fmt;
 use thiserror::Error;
 
 use crate::graph::{Attributes, Topology, TopologyBuilder, TopologyError, Warning, bare_number};
+use decimal::Decimals;
 use unknown::UnknownAttributes;
 
 /// A file format. The name in parentheses is its text form.
@@ -92,6 +94,12 @@ pub struct Parsed {
     pub warnings: Vec<Warning>,
 }
 
+impl Parsed {
+    fn has_self_loops(&self) -> bool {
+        self.warnings.iter().any(|warning| matches!(warning, Warning::SelfLoops { .. }))
+    }
+}
+
 /// Reads a graph in the given format. Without one, the content decides.
 ///
 /// The two JSON formats share a file suffix. So each is accepted if the other one is given. For the same reason, an edge
@@ -124,7 +132,10 @@ pub fn parse(content: &str, format: Option<Format>) -> Result<Parsed, ParseError
     }
     let shown = detect(content);
     let Some(declared) = format else {
-        return read(content, shown.ok_or(ParseError::Unrecognized)?);
+        let parsed = read(content, shown.ok_or(ParseError::Unrecognized)?)?;
+        // The rows of a small matrix look like edges, of which some are self-loops.
+        let is_matrix = parsed.has_self_loops() && adjacency::is_square_of_numbers(content);
+        return if is_matrix { read(content, Format::AdjacencyCsv) } else { Ok(parsed) };
     };
     if declared.is_json() && shown.is_some_and(Format::is_json) {
         return read(content, shown.unwrap_or(declared));
@@ -141,13 +152,18 @@ pub fn parse(content: &str, format: Option<Format>) -> Result<Parsed, ParseError
         _ if declared == Format::AdjacencyCsv => read(content, declared).or_else(|error| {
             let is_list = shown == Some(Format::EdgeList) || adjacency::has_names_alone(content);
             let list = is_list.then(|| read(content, Format::EdgeList).ok()).flatten();
-            list.filter(|parsed| parsed.topology.edge_count() > 0).ok_or(error)
+            // A faulty matrix has rows that begin with two zeros.
+            let is_meant =
+                |list: &Parsed| !list.has_self_loops() || shown == Some(Format::EdgeList);
+            list.filter(is_meant).ok_or(error)
         }),
         // Matrices are also saved as .txt. A row of a small one looks like an edge, but nodes are not named by fractions.
         _ if declared == Format::EdgeList && adjacency::is_square_of_numbers(content) => {
             let is_name = |name: &&str| name.parse::<i64>().is_ok();
             match read(content, declared) {
-                Ok(list) if list.topology.names().iter().all(is_name) => Ok(list),
+                Ok(list) if list.topology.names().iter().all(is_name) && !list.has_self_loops() => {
+                    Ok(list)
+                }
                 list => read(content, Format::AdjacencyCsv).or(list),
             }
         }
@@ -193,7 +209,7 @@ fn read(content: &str, format: Format) -> Result<Parsed, ParseError> {
 /// [`WriteError`] for the formats that are only read.
 pub fn write(topology: &Topology, format: Format) -> Result<String, WriteError> {
     match format {
-        Format::PetgraphJson => Ok(petgraph_json::write(topology)),
+        Format::PetgraphJson => Ok(petgraph_json::write(topology, |_| None)),
         Format::NodeLinkJson => Ok(node_link::write(topology)),
         Format::GraphMl => Ok(graphml::write(topology)),
         Format::Dot => Ok(dot::write(topology)),
@@ -203,6 +219,11 @@ pub fn write(topology: &Topology, format: Format) -> Result<String, WriteError> 
             Err(WriteError { format })
         }
     }
+}
+
+/// The graph as petgraph's JSON. A node with a [label](Topology::label) is a struct of its name and its label.
+pub fn write_with_labels(topology: &Topology) -> String {
+    petgraph_json::write(topology, |node| topology.label(node))
 }
 
 /// The format that the text looks like, if any. This is fast and does not check the whole text.
@@ -398,11 +419,17 @@ struct Source<'a> {
     format: Format,
     content: &'a str,
     unknown: UnknownAttributes,
+    decimals: Decimals,
 }
 
 impl<'a> Source<'a> {
     fn new(format: Format, content: &'a str) -> Self {
-        Source { format, content, unknown: UnknownAttributes::default() }
+        Source {
+            format,
+            content,
+            unknown: UnknownAttributes::default(),
+            decimals: Decimals::default(),
+        }
     }
 
     /// Sets the attribute with this name, or notes that the name is unknown.
@@ -450,7 +477,7 @@ impl<'a> Source<'a> {
             };
             return Err(ParseError::NoEdge { format, nodes, help });
         }
-        warnings.extend(self.unknown.warning());
+        warnings.extend(self.unknown.warning().into_iter().chain(self.decimals.warning()));
         Ok(Parsed { topology, format: self.format, warnings })
     }
 }

@@ -35,7 +35,9 @@ pub(super) fn read<'a>(source: &Source<'a>) -> Result<Parsed, ParseError> {
             None => None,
         };
         let name = name.unwrap_or_else(|| builder.node_count().to_string());
-        builder.add_node(&name).map_err(|error| source.refuse(offset, error))?;
+        let node = builder.add_node(&name).map_err(|error| source.refuse(offset, error))?;
+        let shown = ["label", "name"].iter().find_map(|&key| members.get(key));
+        builder.labels.extend(shown.and_then(|raw| Some((node, source.json_name(raw).ok()??))));
         let data = data_of(&members);
         let label = ["name", "label"].iter().find_map(|&key| data.get(key));
         labels.push(label.and_then(|label| source.json_name(label).ok()?));

@@ -4,13 +4,14 @@
 //!
 //! - A node weight is a name, a number, an object with `id`, `name` or `label`, or null. With null or another
 //!   object, the node's number is its name. If names are repeated, as roles are, all nodes are named by their numbers.
-//! - An edge weight is null, a number (the rate), or an object with attributes.
+//!   A further text in a weight, as in `{"Host": "oslo"}`, is the node's label.
+//! - An edge weight is null, a number (the rate), or a struct with attributes, which may lie within enums and tuples.
 //! - A `StableGraph` lists the numbers of removed nodes in `node_holes`. Its removed edges are null.
 //! - Text that is written by hand needs only `nodes` and `edges`.
 
 use serde_json::value::RawValue;
 
-use super::json::{members_of, quote};
+use super::json::{leaves, members_of, quote};
 use super::{ParseError, Parsed, Source};
 use crate::graph::{Attributes, Topology, TopologyBuilder, TopologyError};
 
@@ -42,7 +43,9 @@ pub(super) fn read(source: &Source<'_>) -> Result<Parsed, ParseError> {
         let place = numbers.len().to_string();
         let node = builder.add_node(&place).map_err(|error| source.refuse(offset, error))?;
         numbers.push(Some(node));
-        labels.push(read_name(source, raw)?.unwrap_or(place));
+        let name = read_name(source, raw)?.unwrap_or(place);
+        builder.labels.extend(read_label(raw, &name).map(|label| (node, label)));
+        labels.push(name);
     }
     builder.name_by(&labels);
 
@@ -106,8 +109,22 @@ fn read_name<'a>(source: &Source<'a>, raw: &'a RawValue) -> Result<Option<String
     }
 }
 
-pub(super) fn write(topology: &Topology) -> String {
-    let nodes: Vec<_> = topology.names().into_iter().map(quote).collect();
+/// A text in a node's weight besides its `name`: one that is called a name or a label, or else the first.
+fn read_label(raw: &RawValue, name: &str) -> Option<String> {
+    let texts = leaves("", raw).into_iter().filter_map(|leaf| {
+        let text: String = serde_json::from_str(leaf.text).ok()?;
+        let is_called = leaf.path.ends_with("name") || leaf.path.ends_with("label");
+        (text != name).then_some((is_called, text))
+    });
+    texts.min_by_key(|(is_called, _)| !is_called).map(|(_, text)| text)
+}
+
+pub(super) fn write<'a>(topology: &Topology, label: impl Fn(usize) -> Option<&'a str>) -> String {
+    let node = |(node, name)| match label(node) {
+        Some(label) => format!("{{\"name\":{},\"label\":{}}}", quote(name), quote(label)),
+        None => quote(name),
+    };
+    let nodes: Vec<_> = topology.names().into_iter().enumerate().map(node).collect();
     let edges: Vec<_> = topology
         .edges()
         .iter()

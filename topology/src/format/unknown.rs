@@ -13,6 +13,10 @@ const HARMLESS: &str = "arrowsize color fontsize head_lp headlabel id key label 
 const NAMES_MAX: usize = 8;
 const LETTERS_MAX: usize = 32;
 
+pub(super) fn is_harmless(name: &str) -> bool {
+    HARMLESS.split(' ').any(|known| known.eq_ignore_ascii_case(name))
+}
+
 /// The unknown names that a file has had so far.
 #[derive(Default)]
 pub(super) struct UnknownAttributes(RefCell<BTreeSet<String>>);
@@ -20,10 +24,10 @@ pub(super) struct UnknownAttributes(RefCell<BTreeSet<String>>);
 impl UnknownAttributes {
     /// Notes a name if its value is a quantity, such as `20` or `20ms`.
     pub(super) fn note(&self, name: &str, value: &str) {
-        let is_quantity = bare_number(value).starts_with(|c: char| c.is_ascii_digit() || c == '.');
-        let is_harmless = || HARMLESS.split(' ').any(|known| known.eq_ignore_ascii_case(name));
+        let digits = bare_number(value).trim_start_matches('-');
+        let is_quantity = digits.starts_with(|c: char| c.is_ascii_digit() || c == '.');
         let mut names = self.0.borrow_mut();
-        if is_quantity && !name.is_empty() && names.len() < NAMES_MAX && !is_harmless() {
+        if is_quantity && !name.is_empty() && names.len() < NAMES_MAX && !is_harmless(name) {
             names.insert(format!("{:?}", String::from_iter(name.chars().take(LETTERS_MAX))));
         }
     }

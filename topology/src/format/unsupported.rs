@@ -4,6 +4,52 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::{ParseError, graph6};
 
+const SAVE: &str = "save it as GraphML or as an edge list";
+const OF_SNDLIB: &str = "write the two nodes of each link on a line, which makes an edge list";
+
+/// How the files of a format begin, its name, and the way out.
+const BY_BEGINNING: [(&str, &str, &str); 13] = [
+    ("*vertices", "a Pajek file", SAVE),
+    ("*network", "a Pajek file", SAVE),
+    ("%%MatrixMarket", "a Matrix Market file", SAVE),
+    ("?SNDlib", "an SNDlib file", OF_SNDLIB),
+    ("nodedef>", "a GDF file", SAVE),
+    ("*node data", "a VNA file", SAVE),
+    ("dl n=", "a UCINET file", SAVE),
+    ("dl n =", "a UCINET file", SAVE),
+    ("(tlp ", "a Tulip file", SAVE),
+    ("LEDA.GRAPH", "a LEDA file", SAVE),
+    ("Topology: (", "a BRITE file", OF_SNDLIB),
+    ("flowchart TD\n", "a Mermaid diagram", OF_SNDLIB),
+    ("flowchart LR\n", "a Mermaid diagram", OF_SNDLIB),
+];
+
+/// The name of an XML format other than GraphML, and the way out.
+fn of_xml(content: &str) -> Option<(&'static str, &'static str)> {
+    let mut tags = content.strip_prefix('<')?.split('<');
+    let root = tags.find(|tag| !tag.starts_with(['?', '!']))?;
+    // A comment may have tags in it.
+    if content.contains("<graphml") {
+        return None;
+    }
+    Some(match root.split(|letter: char| !letter.is_alphanumeric()).next()? {
+        "gexf" => {
+            ("a GEXF file", "export it from Gephi as GraphML, or with networkx's write_graphml")
+        }
+        "network" => ("an SNDlib file", OF_SNDLIB),
+        "graph" => ("an XGMML file", SAVE),
+        "gxl" => ("a GXL file", SAVE),
+        _ => return None,
+    })
+}
+
+/// Whether the first line after the comments is that of a problem: `p edge NODES EDGES`.
+fn is_dimacs(content: &str) -> bool {
+    let first = content.lines().find(|line| *line != "c" && !line.starts_with("c "));
+    let words = Vec::from_iter(first.unwrap_or_default().split_whitespace().take(5));
+    matches!(words[..], ["p", _, nodes, edges] if [nodes, edges].iter().all(|it| it.parse::<u64>().is_ok()))
+}
+
 /// The refusal of a text in one of these formats. The text begins with its first character that is not blank.
 pub(super) fn refuse(content: &str) -> Option<ParseError> {
     let begins = |mark: &str| {
@@ -18,12 +64,14 @@ pub(super) fn refuse(content: &str) -> Option<ParseError> {
         ("digraph6, a format of directed graphs", "save it as an undirected graph in graph6")
     } else if begins(">>sparse6<<;") || is_code(';') {
         ("incremental sparse6", "save each graph on its own in sparse6")
-    } else if begins("*vertices") || begins("*network") {
-        ("a Pajek file", "save it as GraphML or as an edge list")
-    } else if begins("%%MatrixMarket") {
-        ("a Matrix Market file", "save it as GraphML or as an edge list")
+    } else if let Some(&(_, name, help)) = BY_BEGINNING.iter().find(|(mark, ..)| begins(mark)) {
+        (name, help)
+    } else if let Some(found) = of_xml(content) {
+        found
+    } else if is_dimacs(content) {
+        ("a DIMACS file", "keep only the two nodes of each edge, which makes an edge list")
     } else if is_lgl(content) {
-        ("an LGL file", "save it as GraphML or as an edge list")
+        ("an LGL file", SAVE)
     } else {
         return None;
     };

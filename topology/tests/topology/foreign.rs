@@ -3,7 +3,7 @@
 use petgraph::dot::{Config, Dot};
 use petgraph::graph::UnGraph;
 use rumormill_topology::Warning;
-use rumormill_topology::format::{Format, Parsed, parse, write};
+use rumormill_topology::format::{Format, Parsed, parse, write, write_with_labels};
 use serde_json::json;
 
 /// A line of three nodes.
@@ -206,4 +206,137 @@ fn no_spreadsheet_computes_a_name_in_a_written_matrix() {
     let text = write(&topology, Format::AdjacencyCsv).unwrap();
     assert!(text.starts_with("adjacency,'=1+1,-2,''=x\n'=1+1,"), "{text}");
     assert_eq!(read_as("m.csv", &text).topology, topology);
+}
+
+/// The delay and loss of a petgraph edge with this weight, and the file's warnings.
+fn link(weight: serde_json::Value) -> ((Option<f64>, Option<f64>), String) {
+    let parsed = read(&serde_json::to_string(&line([(); 3], [weight, json!(null)])).unwrap());
+    let edge = parsed.topology.edges()[0];
+    ((edge.latency_ms, edge.loss), parsed.warnings.iter().map(Warning::to_string).collect())
+}
+
+#[test]
+fn delay_and_loss_are_read_from_any_shape_of_a_weight_or_named() {
+    let both = json!({"latency_ms": 80, "loss": 0.01});
+    for weight in [
+        json!({"Wan": both}),
+        json!({"t": "Wan", "c": both}),
+        json!(["wan", both]),
+        json!({"up": both, "down": both}),
+        json!({"latency_ms": 80, "quality": {"Known": {"loss": 0.01}}}),
+    ] {
+        assert_eq!(link(weight), ((Some(80.0), Some(0.01)), String::new()));
+    }
+    for (weight, named) in [
+        (json!([80, 0.01]), "the weight[1]"),
+        (json!({"Wan": [80, 0.01]}), "Wan[0]"),
+        (json!({"Delay": 80}), "Delay"),
+        (json!("80ms"), "the weight"),
+        (json!({"latency": {"secs": 0, "nanos": 8000}}), "latency.nanos"),
+        (json!({"up": {"loss": 0.1}, "down": {"loss": 0.2}}), "down.loss"),
+        (json!([[[[[[[[[[80]]]]]]]]]]), "the weight[0]"),
+    ] {
+        let (found, warnings) = link(weight);
+        assert!(found == (None, None) && warnings.contains(named), "{named}: {warnings}");
+    }
+    assert_eq!(link(json!("Lan")), ((None, None), String::new()));
+}
+
+#[test]
+fn the_corner_of_a_matrix_names_its_attribute() {
+    let parsed = read("latency_ms,a,b\na,0.3,22\nb,22,0.4\n");
+    let edge = parsed.topology.edges()[0];
+    assert_eq!((edge.rate, edge.latency_ms), (None, Some(22.0)));
+    assert_eq!(parsed.warnings, [Warning::DiagonalIgnored]);
+    assert_eq!(read("loss,a,b\na,0,0.1\nb,0.1,0\n").topology.edges()[0].loss, Some(0.1));
+    assert!(read("ping,a,b\na,0,22\nb,22,0\n").warnings[0].to_string().contains("corner"));
+}
+
+#[test]
+fn self_loops_and_rounding_errors_are_ordinary() {
+    let looped = read("a a {'latency_ms': 1}\na b\nb b 0\n");
+    assert_eq!(looped.topology.ends(), [(0, 1)]);
+    assert!(looped.warnings.contains(&Warning::SelfLoops { node: "a".into() }));
+    let computed = "0.5,0.2954762160543049,-1e-17\n0.29547621605430496,0.2,0.5\n0,0.5,0.5\n";
+    assert_eq!(read(computed).topology.ends(), [(0, 1), (1, 2)]);
+    assert!(parse("0,0.3\n0.31,0\n", None).is_err());
+    for format in [None, Some(Format::EdgeList)] {
+        let triangle = parse("0 1 1\n1 0 1\n1 1 0\n", format).unwrap();
+        assert_eq!(triangle.topology.edge_count(), 3);
+    }
+}
+
+#[test]
+fn edges_that_lose_all_messages_are_named_and_join_nothing() {
+    let parsed = read("a b {'loss': 0.5}\nb c {'loss': 1}\n");
+    assert_eq!(parsed.warnings, [Warning::DeadEdges { count: 1, a: "b".into(), b: "c".into() }]);
+    let alive = parsed.topology.without_dead_edges();
+    assert!(alive.ends() == [(0, 1)] && alive.degree(2) == 0 && !alive.is_connected());
+}
+
+#[test]
+fn numbers_mean_what_they_do_in_tables_of_data() {
+    for (separator, [first, second], expected, is_open) in [
+        (';', ["1.250", "2,5"], [1250.0, 2.5], false),
+        (';', ["1.250", "0.500"], [1.25, 0.5], false),
+        (';', ["1.234,5", "1,250"], [1234.5, 1.25], false),
+        ('\t', ["1,250", "2.5"], [1250.0, 2.5], false),
+        (',', ["\"1,250\"", "7"], [1250.0, 7.0], false),
+        (',', ["1.250", "1.5e3"], [1.25, 1500.0], false),
+        (';', ["1.250", "7"], [1.25, 7.0], true),
+        (';', ["1,250", "7"], [1.25, 7.0], true),
+    ] {
+        let rows = [["source", "target", "rate"], ["a", "b", first], ["b", "c", second]];
+        let text = rows.map(|row| row.join(&separator.to_string())).join("\n");
+        let parsed = read(&text);
+        assert_eq!(rates(&parsed), expected.map(Some), "{text}");
+        assert_eq!(!parsed.warnings.is_empty(), is_open, "{text}");
+    }
+    assert_eq!(rates(&read("0,0;2,5\n2,5;0,0\n")), [Some(2.5)]);
+}
+
+#[test]
+fn what_a_file_shows_for_a_node_is_its_label() {
+    let of_petgraph =
+        |weight| serde_json::to_string(&line([json!(null), weight, json!(null)], [(); 2])).unwrap();
+    for text in [
+        "graph { a; b [label=oslo]; a -- b }".into(),
+        "graph { 0; 1 [label=oslo]; 0 -- 1 }".into(),
+        r#"graph [ node [ id 0 ] node [ id 1 label "oslo" ] edge [ source 0 target 1 ] ]"#.into(),
+        r#"{"nodes": [{"id": 0}, {"id": 1, "name": "oslo"}], "links": [{"source": 0, "target": 1}]}"#.into(),
+        r#"<graphml><key id="d0" for="node" attr.name="label"/><graph edgedefault="undirected"><node id="a"/>
+           <node id="b"><data key="d0">oslo</data></node><edge source="a" target="b"/></graph></graphml>"#.into(),
+        of_petgraph(json!({"Host": "oslo"})),
+        of_petgraph(json!({"Host": {"gpu": "small", "hostname": "oslo"}})),
+        of_petgraph(json!({"id": 7, "name": "oslo"})),
+    ] {
+        let topology = read(&text).topology;
+        assert_eq!([0, 1].map(|node| topology.label(node)), [None, Some("oslo")], "{text}");
+        let again = read(&write_with_labels(&topology)).topology;
+        assert!(again == topology && again.label(1) == Some("oslo"), "{text}");
+    }
+}
+
+#[test]
+fn known_formats_are_refused_by_their_names() {
+    for (text, name) in [
+        ("?SNDlib native format; type: network\nNODES (\n a ( 0 1 )\n)", "SNDlib"),
+        ("<?xml version=\"1.0\"?><gexf xmlns=\"http://gexf.net/1.3\"/>", "GEXF"),
+        ("c a ring\np edge 2 1\ne 1 2\n", "DIMACS"),
+        ("nodedef>name VARCHAR\na\nb\n", "GDF"),
+        ("DL N=2\ndata:\n0 1\n1 0\n", "UCINET"),
+    ] {
+        for format in [None, Some(Format::EdgeList)] {
+            let said = parse(text, format).unwrap_err().to_string();
+            assert!(said.contains(name) && said.contains("not read"), "{said}");
+        }
+    }
+}
+
+#[test]
+fn no_part_of_a_name_in_a_written_matrix_is_a_formula() {
+    let topology = read("a;=1+1;b c\n").topology;
+    let matrix = write(&topology, Format::AdjacencyCsv).unwrap();
+    assert!(matrix.contains("a;'=1+1;b"), "{matrix}");
+    assert_eq!(read(&matrix).topology, topology);
 }

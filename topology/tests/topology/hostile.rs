@@ -192,7 +192,7 @@ fn faults_of_meaning_are_named() {
         ("digraph { a -> b }", "directed"),
         ("{\"directed\":true,\"nodes\":[],\"links\":[]}", "directed"),
         ("{\"nodes\":[],\"edge_property\":\"directed\",\"edges\":[]}", "directed"),
-        ("a a\n", "joined to itself"),
+        ("a a\n", "no edge"),
         ("a b {\"rate\": nan}\n", "rate NaN"),
         ("graph { a -- b [rate=-1] }", "rate -1"),
         ("graph { a -- b [rate=1]; b -- a [rate=2] }", "different rate: 1 and 2"),

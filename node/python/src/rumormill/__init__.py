@@ -4,10 +4,11 @@
 
 `minimize` is for a function without a gradient, such as a simulator or a game.
 
-`local`, `share`, `join` and `serve` are for audited runs on common data. They take a model, its loss, and the number
-of rows:
+`local`, `share`, `join` and `serve` are for audited runs on common data, and `study` tries attacks and defenses. They
+take a model, its loss, and the number of rows:
 
-* `model` is a `torch.nn.Module`, or a dict of numpy arrays. It holds the trained weights afterwards.
+* `model` is a `torch.nn.Module`, or a dict of numpy arrays. It holds the trained weights afterwards,
+  except after a study.
 * `loss(rows)` gets row numbers and returns their mean loss. With numpy it may return `(loss, dict of gradients)`.
 * `evaluate(rows)` returns `(loss, score)` of held-out rows. Without it, `loss` judges them.
 * `test_rows` is the size of a test set of your own, whose row numbers `evaluate` then gets. Without it, a fifth of
@@ -29,11 +30,13 @@ from ._minimize import Call, Callback, Result
 from ._minimize import minimize as _minimize_function
 from ._model import Function
 from ._server import Server
+from ._study import Choice, Study
+from ._study import study as _study_model
 
 if TYPE_CHECKING:
     from ._trainings import Run
 
-__all__ = ["Error", "Result", "join", "local", "member", "minimize", "serve", "share", "together"]
+__all__ = ["Error", "Result", "Study", "join", "local", "member", "minimize", "serve", "share", "study", "together"]
 
 
 def together(
@@ -146,6 +149,29 @@ def join(
 ) -> dict[str, Any]:
     """Takes part in a friend's run, from the friend's first weights on. Returns what `rumormill join --json` prints."""
     return run("join", flags, Server(model, loss, rows, evaluate, test_rows, labels), ticket=ticket)
+
+
+def study(
+    model: Any,
+    loss: Function,
+    *,
+    rows: int,
+    evaluate: Function | None = None,
+    test_rows: int | None = None,
+    labels: Any = None,
+    faulty: str | tuple[int | str, Choice] | list[tuple[int | str, Choice]] | None = None,
+    attacks: Choice | list[Choice] | None = None,
+    rules: Choice | list[Choice] | None = None,
+    **flags: Any,
+) -> Study:
+    """Finds out whether this model withstands faulty nodes, as `rumormill study` does. The model keeps its weights.
+
+    `faulty` says who attacks how, as in `(2, attack)` or `[("@a", attack), (1, "alie")]`. Without it, the study tries
+    each of the `attacks`. An attack is a function `attack(honest)`, and a rule is `aggregate(values)`. Both can also be
+    the name of a built-in one, or a Python file. Each run has its own copy of a function, in another process.
+    """
+    server = Server(model, loss, rows, evaluate, test_rows, labels, keeps_result=False)
+    return _study_model(server, faulty, attacks, rules, flags)
 
 
 def serve(

@@ -1,5 +1,6 @@
 """Answers the questions of a node about a model, by protocol 1."""
 
+import functools
 import json
 import math
 import random
@@ -32,6 +33,7 @@ class Server:
         evaluate: Function | None,
         test_rows: int | None,
         labels: Any,
+        keeps_result: bool = True,
     ) -> None:
         if not isinstance(rows, int | np.integer) or rows < 2:
             raise ValueError("rows must be the number of rows, at least 2, such as rows=len(x)")
@@ -40,6 +42,7 @@ class Server:
         if labels is not None and len(labels) != rows:
             raise ValueError(f"there are {len(labels)} labels for {rows} rows; give one for each")
         self.model, self.loss, self.evaluate, self.labels = wrap(model), explained(loss), evaluate, labels
+        self.keeps_result = keeps_result
         # All members need the same order. Only this generator is the same in every version of numpy.
         self.order = np.concatenate([np.random.RandomState(0).permutation(count) for count in (rows, test_rows or 0)])
         self.training_rows = int(rows if test_rows else rows - min(math.ceil(rows / 5), HELD_OUT_MAX))
@@ -60,6 +63,8 @@ class Server:
                     file = stack.enter_context(open(question["file"], "r+b", buffering=0))
                     self.model.write_parameters(file)
                     answer = self.describe()
+                elif question["ask"] == "finish" and not self.keeps_result:
+                    answer = {}
                 elif question["ask"] == "finish":
                     file.seek(0)
                     kept.seek(0)
@@ -116,6 +121,7 @@ def wrap(model: Any) -> Model:
 def explained(loss: Function) -> Function:
     """The loss, with a hint for those who take its argument for a minibatch."""
 
+    @functools.wraps(loss, updated=())
     def call(rows: Any) -> Any:
         try:
             return loss(rows)

@@ -46,8 +46,9 @@ const TRAINING: &[Topic] = &[
         examples: &[
             "--topology ring.json --faulty 2:sign-flip --seeds 3 --out result",
             "--nodes 7 --family complete --check",
+            "--program 'python spirals.py' --faulty 2:min_max.py --rules nna,trimmed_mean.py",
         ],
-        usual: "topology faulty data rounds seeds out check real",
+        usual: "topology faulty data program rules rounds seeds out check real",
     },
     Topic {
         name: "share",

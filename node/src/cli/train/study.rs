@@ -14,5 +14,5 @@ pub(crate) fn run(args: &StudyArgs) -> Result<u8> {
     let topology = topology(&args.local)?;
     own_rows::check(&args.local, topology.node_count())?;
     links::warn_of_unused(&args.local, &topology);
-    supervised::run(Study::new(args.clone(), topology), args.local.timeout, false)
+    supervised::run(Study::new(args.clone(), topology)?, args.local.timeout, false)
 }

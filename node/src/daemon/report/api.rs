@@ -292,7 +292,7 @@ impl Status {
             ),
         };
         let mut text = format!(
-            "run       {}\nnode      {}\n{progress}\nrecords   {}\nmembers   {}\npeers     {}\n",
+            "run       {}\nnode      {}\n{progress}\nrecords   {} since this node started\nmembers   {}\npeers     {}\n",
             self.run,
             self.node,
             self.probes,

@@ -150,10 +150,13 @@ impl Inspector<'_> {
         let names: Vec<String> = absent.iter().map(name).collect();
         let mut text = match (voters, missing == names.len()) {
             (1, _) => {
-                format!("{}, the only member that votes on which updates count", names.join(", "))
+                format!(
+                    "{}, the only member that votes on which updates count, must return",
+                    names.join(", ")
+                )
             }
-            (_, true) => names.join(" and "),
-            (_, false) => format!("{missing} of these voters: {}", names.join(", ")),
+            (_, true) => format!("{} must return", names.join(" and ")),
+            (_, false) => format!("{missing} of these voters must return: {}", names.join(", ")),
         };
         if self.peers.links.is_empty() {
             text += ". No node is reachable: check the network, or start a voter with --stay if the run has ended meanwhile. If the voters are gone for good, `rumormill continue` begins a new run from this model";

@@ -82,6 +82,10 @@ pub(super) fn announce(plan: &LocalPlan) {
         },
         match (&manifest.sparse, manifest.subspace.local_steps) {
             (Some(_), _) => format!("steps of {} rows", manifest.batch),
+            // The line about the method has the probes of a round.
+            _ if manifest.spsa.is_some() && manifest.time_limit_ms > 0 =>
+                "as many rounds as the time allows".into(),
+            _ if manifest.spsa.is_some() => "rounds".into(),
             (None, 1) => format!("rounds of {slots} slots"),
             (None, steps) => format!("rounds of {steps} steps and {slots} slots"),
         },

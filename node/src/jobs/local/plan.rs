@@ -176,6 +176,7 @@ impl LocalPlan {
             let shares = shares_of(&self.topology, &self.shares, index);
             Config {
                 edge_shares: shares.map(|(neighbor, share)| (ids[neighbor], share)).collect(),
+                measures_whole_records: self.own_attacks.contains_key(&index),
                 ..config(&self.args, &self.gradients, index)
             }
         };

@@ -11,7 +11,7 @@ use crate::verdict::outcome::{End, Outcome};
 use crate::verdict::tolerance::Tolerance;
 
 /// The part of what the baseline has learned that faults may cost. It is twice that of `study`,
-/// because this baseline also has the work of the faulty nodes.
+/// because this baseline also has the work of the faulty nodes. So its verdicts have other names.
 const COST_MAX: f64 = 0.1;
 
 /// What came of a run with faults.
@@ -24,6 +24,9 @@ pub(crate) struct Verdict {
     tolerance: Tolerance,
     /// How far the score is below the baseline's.
     cost: Option<f64>,
+    /// Whether the run has failed whatever its score is.
+    #[serde(skip)]
+    has_breach: bool,
     pub(super) attacked: Outcome,
     pub(super) baseline: Option<Outcome>,
 }
@@ -43,7 +46,9 @@ impl Verdict {
         let mut findings = attacked.findings(&plan.topology, &plan.liars);
         findings.extend([tolerance.of_rule(), tolerance.of_graph()]);
         let has_failed = lines[plan.honest()[0]].failure.is_some();
-        let (grade, reason) = match (&baseline, attacked.breach(&plan.topology, &plan.liars)) {
+        let breach = attacked.breach(&plan.topology, &plan.liars);
+        let has_breach = breach.is_some();
+        let (grade, reason) = match (&baseline, breach) {
             (Some((clean, _)), _) if clean.end != End::Finished => {
                 (Grade::Unclear, format!("Even without faults, {}.", clean.end))
             }
@@ -53,7 +58,7 @@ impl Verdict {
         };
         let baseline = baseline.map(|(clean, _)| clean);
         let cost = baseline.as_ref().map(|clean| clean.score - attacked.score);
-        Some(Verdict { grade, reason, findings, tolerance, cost, attacked, baseline })
+        Some(Verdict { grade, reason, findings, tolerance, cost, has_breach, attacked, baseline })
     }
 }
 
@@ -115,6 +120,11 @@ impl fmt::Display for Verdict {
         for finding in &self.findings {
             writeln!(f, "{finding}")?;
         }
-        writeln!(f, "{}: {}", self.grade, self.reason)
+        let name = match self.grade {
+            Grade::Holds => "NEAR BASELINE".into(),
+            Grade::Fails if !self.has_breach => "BELOW BASELINE".into(),
+            grade => grade.to_string(),
+        };
+        writeln!(f, "{name}: {}", self.reason)
     }
 }

@@ -45,7 +45,10 @@ impl ProjectedTraining {
             worker.prober.as_mut()?.next_piece(plan, worker.position, pace_s, now)
         };
         worker.due = piece.err();
-        let piece = piece.ok()?;
+        let mut piece = piece.ok()?;
+        if run.config.measures_whole_records {
+            piece = plan.table.probes() - worker.position;
+        }
         let deal = deal(run, settings, plan, worker.round);
         let slots = deal.assignment(me).skip(worker.position).take(piece).collect();
         worker.position += piece;

@@ -146,7 +146,8 @@ impl ProjectedTraining {
         me: Origin,
         now: Time,
     ) -> usize {
-        if run.config.gradient == Gradient::Backprop || self.others_take_steps(run, now) {
+        let fills_more = !run.config.measures_whole_records && self.others_take_steps(run, now);
+        if run.config.gradient == Gradient::Backprop || fills_more {
             settings.subspace().assignment_len
         } else if settings.has_twin(self.worker.round, me) {
             usual_probes(run, settings).max(2)
@@ -169,6 +170,7 @@ impl ProjectedTraining {
         let round = self.worker.round;
         let piece = match gradient {
             Gradient::Backprop => most,
+            Gradient::Probe if run.config.measures_whole_records => most - self.worker.position,
             Gradient::Probe => piece(run).min(most - self.worker.position),
         };
         let slot_order = self.rounds.slot_order(run, round, settings);

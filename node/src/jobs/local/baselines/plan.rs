@@ -94,7 +94,7 @@ impl VectorPlan {
             held => held,
         };
         let shards: Vec<Arc<Vec<u32>>> = held
-            .split(&dataset.train.labels, nodes, args.run.seed())
+            .split(&rumormill::data::shard::strata(&dataset.train), nodes, args.run.seed())
             .context("cannot cut the training rows into shards")?
             .into_iter()
             .map(Arc::new)
