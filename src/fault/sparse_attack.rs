@@ -52,8 +52,7 @@ impl ValueAttack {
         };
         let values = match (&self.own, lie.kind) {
             (Some(attack), _) => {
-                let first = (job.plan.fragment as u64) << 32;
-                let columns = Vec::from_iter(first..first + own.len() as u64);
+                let columns = Vec::from_iter(member.range(job.plan.fragment).map(|at| at as u64));
                 narrowed(attack.forge(&rows(), job.round, &columns))
             }
             _ if lie.is_adaptive() => {
