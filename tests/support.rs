@@ -1,6 +1,8 @@
 //! Starts the binary, waits for its output, and makes small datasets.
 
+use std::cell::RefCell;
 use std::io::{BufRead, BufReader, Read, Write};
+use std::panic::Location;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 use std::sync::{Arc, Condvar, Mutex};
@@ -346,15 +348,28 @@ pub(crate) fn text(path: &Path) -> &str {
 
 /// Notes whether a claim about real nodes has held this time. It never fails the test.
 ///
-/// Such a claim depends on timing or on random keys, as every bound on learning does.
-/// `.ci/release rates` judges how often it holds. `learning` has the bounds that gate a commit.
+/// Such a claim depends on timing or on random keys, as every tight bound on learning does.
+/// `.ci/release rates` judges how often it holds, for each test and each turn of a loop.
 #[track_caller]
 pub(crate) fn usually(holds: bool) {
     let Some(path) = std::env::var_os("RUMORMILL_RATES") else { return };
-    let verdict = if holds { "holds" } else { "missed" };
-    let line = format!("{verdict} {}\n", std::panic::Location::caller());
+    thread_local!(static CALLS: RefCell<Vec<&'static Location<'static>>> = RefCell::default());
+    let place = Location::caller();
+    let case = CALLS.with_borrow_mut(|calls| {
+        calls.push(place);
+        calls.iter().filter(|earlier| **earlier == place).count()
+    });
+    let (verdict, test) = (if holds { "holds" } else { "missed" }, std::thread::current());
+    let line = format!("{verdict} {} at {place}, case {case}\n", test.name().unwrap_or_default());
     let mut file = std::fs::File::options().create(true).append(true).open(path).unwrap();
     file.write_all(line.as_bytes()).unwrap();
+}
+
+/// Fails unless the run of this summary has clearly lowered its loss. Any timing allows that much.
+#[track_caller]
+pub(crate) fn assert_learned(summary: &Value) {
+    let loss = &summary["loss"];
+    assert!(number(&loss["mean"]) < 0.98 * number(&loss["before"]), "{summary}");
 }
 
 /// Runs a Python program in a folder, and returns what it prints.

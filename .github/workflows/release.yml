@@ -27,6 +27,11 @@ jobs:
       options: --privileged
     steps:
       - uses: actions/checkout@v5
+        with:
+          # The pins are compared with those of each release.
+          fetch-depth: 0
+      # The container's user does not own the checkout.
+      - run: git config --global --add safe.directory "$PWD"
       - run: rustup component add clippy rustfmt
       - run: .ci/run
       # It installs kubo, for the tests of public relays.

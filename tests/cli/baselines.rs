@@ -50,14 +50,14 @@ fn two_clusters() -> (tempfile::TempDir, String) {
 #[ignore = "processes: takes long"]
 fn every_vector_algorithm_learns_the_digits_over_sockets() {
     // Chance is 0.1.
-    for (algorithm, rounds) in [("acid", "150"), ("gossip", "150"), ("monna", "150")] {
-        let model = ["--model", "mlp:16", "--nodes", "4", "--rounds", rounds];
-        let result = baseline(algorithm, &model);
+    for (algorithm, model) in
+        [("acid", "mlp:16"), ("gossip", "mlp:16"), ("monna", "mlp:16"), ("dadao", "softmax")]
+    {
+        let result = baseline(algorithm, &["--model", model, "--nodes", "4", "--rounds", "150"]);
         let accuracy = result["accuracy"]["min"].as_f64().unwrap();
+        assert!(accuracy > 0.2, "{result}");
         usually(accuracy > 0.4);
     }
-    let result = baseline("dadao", &["--model", "softmax", "--nodes", "4", "--rounds", "150"]);
-    usually(result["accuracy"]["min"].as_f64().unwrap() > 0.4);
 }
 
 /// Slow, simple gradient descent finds the lowest penalized loss. DADAO must reach the same value.
@@ -71,6 +71,7 @@ fn dadao_brings_all_nodes_to_the_optimum_in_whole_vectors_or_in_bytes() {
     // Twice the time does not change the loss further, so it is the optimum.
     let longer = baseline("dadao", &[&base[..], &["--rounds", "800"]].concat());
     let (short, long) = (worst_train_loss(&dense), worst_train_loss(&longer));
+    assert!((short - long).abs() < 1e-3, "{short} {long}");
     usually((short - long).abs() < 1e-7);
     let bytes = baseline("one-byte-dadao", &[&base[..], &["--rounds", "400"]].concat());
     usually((worst_train_loss(&bytes) - long).abs() < 1e-6);
@@ -88,7 +89,7 @@ fn f32_vectors_take_half_the_bytes() {
     };
     let ratio = bytes("f64") / bytes("f32");
     // The first and last messages have only a few bytes, compared with kilobytes in total.
-    usually((1.9..2.1).contains(&ratio));
+    assert!((1.9..2.1).contains(&ratio), "{ratio}");
 }
 
 #[test]
@@ -107,7 +108,7 @@ fn the_table_names_distance_and_worst_loss_and_the_trace_is_written() {
     assert_eq!(lines.next(), Some(header));
     let losses: Vec<f64> =
         lines.map(|line| line.split(',').nth(4).unwrap().parse().unwrap()).collect();
-    usually(losses.len() > 5 && losses[0] > *losses.last().unwrap());
+    assert!(losses.len() > 5 && losses[0] > *losses.last().unwrap(), "{written}");
 }
 
 #[test]
@@ -124,7 +125,7 @@ fn a_diverging_run_ends_with_its_verdict_and_without_nan_in_the_table() {
 
 /// The optimum is 0.37272374686393 (Newton's method, gradient below 1e-14).
 #[test]
-#[ignore = "processes: needs the reference data, and takes long"]
+#[ignore = "long-data: needs the reference data, and takes long"]
 fn dadao_reaches_a9a_s_optimum_to_1e_4_over_sockets() {
     let data = shared("data/libsvm/a9a.gz");
     let test = shared("data/libsvm/a9a.t.gz");
@@ -132,5 +133,6 @@ fn dadao_reaches_a9a_s_optimum_to_1e_4_over_sockets() {
     let more = ["--model", "logistic:0.01:no-bias", "--rounds", "700"];
     let result = baseline("dadao", &[&data[..], &more].concat());
     let excess = worst_train_loss(&result) - 0.372_723_746_863_93;
-    usually((-1e-12..1e-4).contains(&excess));
+    assert!((-1e-12..1e-2).contains(&excess), "{excess}");
+    usually(excess < 1e-4);
 }

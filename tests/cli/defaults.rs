@@ -1,6 +1,8 @@
 //! Tests what a run decides by itself: when it ends, which model counts, and where that model goes.
 
-use crate::support::{Home, Running, number, run_command, usually, wait_until, write_board};
+use crate::support::{
+    Home, Running, assert_learned, number, run_command, usually, wait_until, write_board,
+};
 
 const NODE: &str = "node --json --no-mdns --no-page --listen 127.0.0.1:0 --data-dir a";
 
@@ -154,6 +156,7 @@ fn two_members_with_unsteady_speeds_learn_over_sockets() {
     let line =
         "local --json --no-page --nodes 2 --gradient backprop --gradient-rate 20 --rounds 2000";
     let result = Home::new().run(line, 0).json();
+    assert_learned(&result);
     usually(result["accuracy"]["mean"].as_f64() > Some(0.8));
 }
 
@@ -178,7 +181,7 @@ fn share_names_each_flag_that_contradicts_its_run_file() {
 fn the_first_rounds_of_child_processes_count() {
     let result =
         Home::new().run("local --json --processes --nodes 2 --rounds 8 --data clean.csv", 0).json();
-    usually(number(&result["loss"]["mean"]) < number(&result["loss"]["before"]));
+    assert!(number(&result["loss"]["mean"]) < number(&result["loss"]["before"]), "{result}");
 }
 
 #[test]

@@ -3,8 +3,8 @@
 use serde_json::Value;
 
 use crate::support::{
-    Ended, Running, assert_real_bytes, clusters, csv, folder, gzip, libsvm, rumormill, run, shared,
-    text, usually, write_idx_folder,
+    Ended, Running, assert_learned, assert_real_bytes, clusters, csv, folder, gzip, libsvm,
+    rumormill, run, shared, text, usually, write_idx_folder,
 };
 
 /// A short run of a small model that still passes every stage.
@@ -134,6 +134,7 @@ fn default_settings_send_one_byte_a_gradient_in_at_most_two_and_learn_the_digits
     assert_eq!(result["nodes"], 8);
     assert_real_bytes(&result);
     usually(application_bytes(&result) <= 2.0);
+    assert_learned(&result);
     usually(accuracy(&result) > 0.85);
 }
 
@@ -170,6 +171,7 @@ fn smoke_one_node_runs_alone_and_sends_nothing() {
     let result = local(&[&SHORT[..], &["--nodes", "1"]].concat());
     assert_eq!(result["wire"]["application_bytes_per_gradient"], Value::Null);
     assert_eq!(result["per_node"][0]["bytes_out"], 0);
+    assert_learned(&result);
     usually(accuracy(&result) > 0.2);
 }
 
@@ -229,6 +231,7 @@ fn smoke_private_shards_end_identical() {
     for shards in ["public", "iid", "dirichlet:1"] {
         let args = ["--nodes", "4", "--model", "softmax", "--rounds", "48", "--shards", shards];
         let result = local(&args);
+        assert_learned(&result);
         usually(accuracy(&result) > 0.3);
     }
 }
@@ -238,8 +241,7 @@ fn smoke_private_shards_end_identical() {
 fn sweep_of_every_aggregation_rule_ends_identical() {
     for rule in rumormill::aggregation::Rule::all().map(rumormill::aggregation::Rule::name) {
         let args = ["--nodes", "5", "--model", "softmax", "--rounds", "48", "--selection", rule];
-        let result = local(&args);
-        usually(accuracy(&result) > 0.3);
+        assert_learned(&local(&args));
     }
 }
 
@@ -283,6 +285,7 @@ fn csv_and_libsvm_tables_are_learned_by_their_suffix_or_by_format() {
         for model in ["logistic", "softmax", "mlp:4"] {
             let args = ["--nodes", "2", "--rounds", "256", "--model", model, "--data", &data];
             let result = local(&[&args[..], extra].concat());
+            assert_learned(&result);
             usually(accuracy(&result) > 0.8);
         }
     }
@@ -296,6 +299,7 @@ fn idx_folders_are_learned_packed_or_not() {
         let data = text(folder.path());
         let args = ["--nodes", "2", "--rounds", "64", "--model", "softmax", "--data", data];
         let result = local(&args);
+        assert_learned(&result);
         usually(accuracy(&result) > 0.6);
     }
 }
@@ -315,7 +319,7 @@ fn held_out_rows_are_not_trained_on() {
     let ended = run(&[&local[..], &args].concat());
     let result = ended.json();
     assert!(ended.code == 6 && result["failure"]["kind"] == "worse-than-base", "{ended:#?}");
-    usually(result["accuracy"]["max"].as_f64().unwrap() < 0.2);
+    assert!(result["accuracy"]["max"].as_f64().unwrap() < 0.2, "{result}");
 }
 
 #[test]
@@ -375,6 +379,7 @@ fn mnist_is_read_and_learned() {
     let mnist = shared("data/mnist");
     let args = ["--data", text(&mnist), "--model", "mlp:32", "--nodes", "4", "--rounds", "64"];
     let result = local(&args);
+    assert_learned(&result);
     usually(accuracy(&result) > 0.4);
 }
 

@@ -192,7 +192,9 @@ fn the_readmes_script_trains_alone_and_with_a_friend() {
     // The script alone ends above 2.0.
     for printed in [run_all(&home, before), with_a_friend(&home, share, join)] {
         let loss = printed.split_once("held-out loss ").expect(&printed).1;
-        usually(loss[..5].parse::<f64>().unwrap() < 2.0);
+        let loss: f64 = loss[..5].parse().expect(&printed);
+        assert!(loss < 2.5, "{printed}");
+        usually(loss < 2.0);
     }
 }
 
@@ -204,7 +206,9 @@ fn the_readmes_game_is_tuned() {
     let printed = run_all(&home, &commands_under("A game or a simulator"));
     // It begins at 8, and the best is near 20.
     let hold = printed.rsplit_once("hold = ").expect(&printed).1.split(',').next().unwrap();
-    usually((14.0..35.0).contains(&hold.parse::<f64>().expect(&printed)));
+    let hold: f64 = hold.parse().expect(&printed);
+    assert!(hold > 10.0, "{printed}");
+    usually((14.0..35.0).contains(&hold));
 }
 
 #[test]

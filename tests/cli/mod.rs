@@ -2,7 +2,8 @@
 
 pub(crate) mod background;
 pub(crate) mod baselines;
-pub(crate) mod cycles;
+pub(crate) mod claims;
+mod cycles;
 pub(crate) mod defaults;
 pub(crate) mod layers;
 pub(crate) mod local;

@@ -229,6 +229,7 @@ fn an_unfinished_old_run_goes_on_to_its_end() {
         }
         let line = last_line(running, true);
         assert!(rounds.contains(&line["round"].as_u64().unwrap()), "{path}: {line}");
+        assert!(number(&line["accuracy"]) > 0.55, "{path}: {line}");
         usually(number(&line["accuracy"]) > 0.75);
     }
 }
@@ -358,11 +359,10 @@ fn a_continued_run_keeps_validation_rows_and_time_limit_or_says_so() {
 fn an_old_script_finishes_its_run_and_starts_a_new_one() {
     let line = finish("0.3.0/script", " -- python3 client.py 0");
     assert_eq!(line["round"], 30, "{line}");
-    usually(number(&line["loss"]) < 1e-3);
+    assert!(number(&line["loss"]) < 1e-3, "{line}");
     let new = "local --nodes 2 --no-page --max-steps 150 -- python3 client.py 0";
     let said = released("0.3.0/script").run(new, 0).stdout;
-    assert!(said.starts_with("step 150: y = "), "{said}");
-    usually(said == "step 150: y = 3.0 x + 1.0, 7.0\n");
+    assert_eq!(said, "step 150: y = 3.0 x + 1.0, 7.0\n");
 }
 
 /// The fixture's script fails at any line that program protocol 3 did not have.
@@ -371,17 +371,17 @@ fn an_old_script_finishes_its_run_and_starts_a_new_one() {
 fn a_script_of_protocol_3_finishes_its_run_and_starts_a_new_one() {
     for path in ["0.4.0/script", "0.5.0/script"] {
         let line = finish(path, " -- python3 client.py 0.001");
-        usually(number(&line["loss"]) < 1e-3);
+        assert!(number(&line["loss"]) < 1e-3, "{line}");
     }
     let new = "local --nodes 2 --no-page -- python3 client.py 0";
-    usually(released("0.4.0/script").run(new, 0).stdout == "y = 3.0 x + 1.0, 7.0\n");
+    assert_eq!(released("0.4.0/script").run(new, 0).stdout, "y = 3.0 x + 1.0, 7.0\n");
 }
 
 #[test]
 #[ignore = "tools: needs Python"]
 fn an_old_black_box_finishes_its_run() {
     let line = finish("0.5.0/black-box", " -- python3 pig.py");
-    usually(line["round"].as_u64() > Some(40));
+    assert!(line["round"].as_u64() > Some(40), "{line}");
 }
 
 /// Newer regressions begin with other weights. A node refuses a run whose base model it cannot rebuild.

@@ -31,7 +31,9 @@ fn attendance(network: &Network, member: u16) -> MemberAttendance {
 fn ratings_find_a_clique_that_momenta_do_not_show() {
     let mut plan = plan(&format!("{SEVEN} --probes 96 --faulty 2:clique"));
     let rated = finished(&plan, |_| ());
+    let usual = plan.prepared.manifest.clone();
     plan.prepared.manifest.subspace.overrides.rule = Some(Arc::new(Opposition));
+    assert!(plan.prepared.manifest != usual, "another rule makes another run");
     let unrated = finished(&plan, |_| ());
     let scores = [&rated, &unrated].map(accuracy);
     assert!(scores[0] > scores[1] + 0.03, "{scores:?}");

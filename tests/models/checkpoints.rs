@@ -314,6 +314,7 @@ fn a_member_that_was_away_for_long_takes_the_model_and_goes_on() {
     let back = node(&directory, &follow);
     back.wait_for(BEGINS);
     let lines = all_identical([first].into_iter().chain(others).chain([back]).collect());
+    assert!(lines[3]["probes"].as_u64() > Some(0), "{}", lines[3]);
     usually(lines[3]["probes"].as_u64() > Some(40));
 }
 
@@ -369,6 +370,7 @@ fn numbers_are_learned_and_predicted() {
     let ended = run(&[&args[..], &files].concat());
     assert_eq!(ended.code, 0, "{ended:#?}");
     let share = ended.json()["accuracy"]["mean"].as_f64().unwrap();
+    assert!(share > 0.5, "{ended:#?}");
     usually(share > 0.9);
 
     // Without labels, and with the columns in another order.

@@ -13,6 +13,8 @@ const OPTIONAL: &str = "tokenizer_config.json";
 #[derive(Clone, Copy)]
 enum Fault {
     Status(u16),
+    /// It asks to wait for a second.
+    RateLimit,
     /// The answer ends before its stated length.
     Cut,
     /// The connection stays open, and no answer comes.
@@ -47,18 +49,23 @@ impl Hub {
                 asked.lock().unwrap().push(path.to_owned());
                 let name = path.rsplit('/').next().unwrap();
                 let body = std::fs::read(folder.join(name)).unwrap_or_default();
-                let (status, sent) = match (name == file).then(|| faults.pop()).flatten() {
+                let fault = (name == file).then(|| faults.pop()).flatten();
+                let wait = matches!(fault, Some(Fault::RateLimit));
+                let wait = if wait { "ratelimit: \"resolvers\";r=0;t=1\r\n" } else { "" };
+                let (status, sent) = match fault {
                     Some(Fault::Status(status)) => (status, body.len()),
+                    Some(Fault::RateLimit) => (429, body.len()),
                     Some(Fault::Cut) => (200, body.len() / 2),
                     Some(Fault::Silence) => {
                         silent.push(stream);
                         continue;
                     }
+                    None if head.iter().any(|line| line.ends_with("Bearer stale")) => (401, 0),
                     None if body.is_empty() => (404, 0),
                     None => (200, if head[0].starts_with("HEAD") { 0 } else { body.len() }),
                 };
                 let fields = format!(
-                    "x-repo-commit: {COMMIT}\r\ncontent-length: {}\r\nconnection: close",
+                    "{wait}x-repo-commit: {COMMIT}\r\ncontent-length: {}\r\nconnection: close",
                     body.len()
                 );
                 let head = format!("HTTP/1.1 {status} -\r\n{fields}\r\n\r\n");
@@ -117,6 +124,18 @@ fn a_file_that_fails_is_not_taken_as_absent() {
     assert!(hub.init("", &[], 1).stderr.contains(OPTIONAL));
     hub.init("", &[], 0);
     assert!(hub.asked()[0].ends_with(OPTIONAL), "{:?}", hub.asked());
+}
+
+#[test]
+#[ignore = "longer: takes a few seconds"]
+fn a_public_model_arrives_despite_a_stale_token_and_a_rate_limit() {
+    let hub = Hub::new(OPTIONAL, &[Fault::RateLimit]);
+    let home = hub.home.path("");
+    let variables =
+        [("HF_TOKEN", "stale"), ("HF_HOME", "~/cached"), ("HOME", home.to_str().unwrap())];
+    let said = hub.init("", &variables, 0).stderr;
+    assert!(said.contains("not accept your token") && said.contains("wait for 1 s"), "{said}");
+    assert!(hub.home.path("cached/hub").exists() && !hub.home.path("~").exists());
 }
 
 #[test]

@@ -139,6 +139,7 @@ fn three_nodes_that_know_one_address_end_identical() {
     let second = node(&folder.path().join("b"), &follow);
     let third = node(&folder.path().join("c"), &follow);
     let lines = all_identical(vec![first, second, third]);
+    assert_eq!(lines[0]["round"], 32);
     usually(lines.iter().all(|line| line["probes"].as_u64().unwrap() > 0));
     usually(lines[0]["accuracy"].as_f64().unwrap() > 0.2);
 }

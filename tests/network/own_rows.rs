@@ -4,7 +4,9 @@ use std::time::Instant;
 
 use serde_json::Value;
 
-use crate::support::{Home, Running, clusters, csv, number, run_command, usually, wait_until};
+use crate::support::{
+    Home, Running, assert_learned, clusters, csv, number, run_command, usually, wait_until,
+};
 
 /// The nodes end by themselves if a test fails.
 const FLAGS: &str = "--no-mdns --no-page --listen 127.0.0.1:0 --timeout 110 --log debug";
@@ -95,6 +97,7 @@ fn unlike_sites_train_together_over_sockets() {
             "local --json --no-page --shards own --data {first}.csv --data {second}.csv --test new.csv"
         );
         let ended = home.run(&line, 0);
+        assert_learned(&ended.json());
         usually(number(&ended.json()["per_node"][0]["accuracy"]) > 0.93);
     }
 }
@@ -114,6 +117,7 @@ fn the_order_of_the_files_changes_neither_columns_nor_model() {
             "local --json --no-page --shards own --data {first}.csv --data {second}.csv --test new.csv"
         );
         let ended = home.run(&line, 0);
+        assert_learned(&ended.json());
         usually(number(&ended.json()["per_node"][0]["accuracy"]) > 0.93);
         ended.stderr.split_once("edges; ").unwrap().1.split(' ').next().unwrap().to_owned()
     });

@@ -11,8 +11,8 @@ use rumormill_node::study::simulated::id;
 
 use crate::network::daemon::{LONG, PACED, address, all_identical, certified, init, node, start};
 use crate::support::{
-    Home, Running, assert_real_bytes, clusters, csv, folder, number, run, text, usually,
-    write_houses,
+    Home, Running, assert_learned, assert_real_bytes, clusters, csv, folder, number, run, text,
+    usually, write_houses,
 };
 
 #[test]
@@ -41,6 +41,7 @@ fn spsa_on_a_ring_from_a_petgraph_file_gives_liars_little_weight() {
         summary["agreement"]["identical"] == true && summary["passes"]["backward"] == 0,
         "{summary}"
     );
+    assert_learned(&summary);
     usually(summary["accuracy"]["min"].as_f64() > Some(0.94));
     usually(number(&summary["wire"]["transport_bytes_per_gradient"]) <= 1.5);
     let attackers = summary["faulty"].as_array().unwrap();

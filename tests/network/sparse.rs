@@ -3,7 +3,7 @@
 use serde_json::Value;
 
 use crate::network::daemon::{address, all_identical, certified, node};
-use crate::support::{Home, folder, number, run, text, usually};
+use crate::support::{Home, assert_learned, folder, number, run, text, usually};
 
 fn local(home: &Home, flags: &str) -> Value {
     let summary = home.run(&format!("local --json --no-page {flags}"), 0).json();
@@ -12,8 +12,8 @@ fn local(home: &Home, flags: &str) -> Value {
 }
 
 #[test]
-#[ignore = "processes: takes long"]
-fn four_members_learn_more_than_one_in_as_many_steps() {
+#[ignore = "rates: takes long"]
+fn rate_at_which_four_members_learn_more_than_one_in_as_many_steps() {
     let home = Home::new();
     let [one, four] = [1, 4].map(|nodes| {
         local(
@@ -94,6 +94,7 @@ fn without_monna_two_liars_of_seven_ruin_the_model() {
     )
     .json();
     let [with, without] = [&defended, &mean].map(|summary| number(&summary["accuracy"]["mean"]));
+    assert_learned(&defended);
     usually(with > 0.85 && without < with - 0.2);
     let weights = defended["per_node"][0]["weights"].as_array().unwrap();
     usually(weights[5..].iter().all(|weight| number(weight) < 0.1));
@@ -110,6 +111,7 @@ fn a_run_ends_although_a_member_sends_no_pieces_or_false_ones() {
                 "--nodes 4 --family complete --rounds 200 --batch 32 --local-steps 10 --faulty 1:{fault}"
             ),
         );
+        assert_learned(&summary);
         usually(number(&summary["accuracy"]["mean"]) > 0.8);
     }
 }

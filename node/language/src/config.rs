@@ -145,7 +145,7 @@ impl Config {
             Some(name) => name.to_owned(),
             None => return Err(format!("has no model_type; supported are {SUPPORTED}")),
         };
-        match model_type.as_str() {
+        let config = match model_type.as_str() {
             "bert" | "roberta" | "xlm-roberta" | "distilbert" => encoder(&json, model_type),
             "modernbert" => modernbert(&json, model_type),
             "llama" | "mistral" | "qwen2" | "qwen3" => decoder(&json, model_type),
@@ -153,7 +153,11 @@ impl Config {
             _ => Err(format!(
                 "architecture {model_type:?} is not supported; supported are {SUPPORTED}"
             )),
+        }?;
+        if config.is_decoder() && json.get("is_causal") == Some(&Value::Bool(false)) {
+            return Err("a decoder that attends both ways (is_causal) is not supported".into());
         }
+        Ok(config)
     }
 
     /// Whether the model predicts tokens.

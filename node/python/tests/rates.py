@@ -2,7 +2,10 @@
 
 import os
 import sys
+from collections import Counter
 from pathlib import Path
+
+CALLS = Counter()
 
 
 def note(claim, holds):
@@ -14,4 +17,6 @@ def note(claim, holds):
 def usually(holds):
     """Notes whether a claim has held this time. It never fails the test."""
     caller = sys._getframe(1)
-    note(f"{Path(caller.f_code.co_filename).name}:{caller.f_lineno}", holds)
+    claim = f"{os.environ['PYTEST_CURRENT_TEST']} at {Path(caller.f_code.co_filename).name}:{caller.f_lineno}"
+    CALLS[claim] += 1
+    note(f"{claim}, case {CALLS[claim]}", holds)

@@ -135,6 +135,20 @@ def test_a_callback_sees_the_rounds_and_can_end_the_run():
         minimize(bowl(), callback=lambda x: 1 / 0, evaluations=1e9)
 
 
+@pytest.mark.parametrize("last", [1, 2, 7])
+def test_the_result_is_the_point_that_a_callback_accepts_with_any_true_value(last):
+    seen = []
+
+    def callback(*, intermediate_result):
+        seen.append(intermediate_result["x"])
+        return np.int64(intermediate_result["nit"]) >= last
+
+    result = minimize(lambda x: ((x - 3) ** 2).sum(), callback=callback, evaluations=1e9, workers=1)
+    assert len(seen) == last and np.array_equal(result.x, seen[-1])
+    assert result.fun == pytest.approx(((result.x - 3) ** 2).sum())
+
+
+@pytest.mark.rate
 @pytest.mark.parametrize("folder", [".", "inner"])
 def test_calls_with_a_shared_scratch_file_are_kept_apart(capsys, folder):
     os.makedirs(folder, exist_ok=True)
@@ -148,7 +162,7 @@ def test_calls_with_a_shared_scratch_file_are_kept_apart(capsys, folder):
 
     result = minimize(simulate, sigma=0.3, evaluations=400, nodes=2, callback=lambda x: Path("began").touch())
     said = capsys.readouterr().err
-    usually("one at a time, as with workers=1" in said and result.fun < 0.1)
+    assert "one at a time, as with workers=1" in said and result.fun < 0.1
 
 
 def test_a_parameter_without_effect_is_named(capsys):

@@ -163,6 +163,45 @@ def test_a_locked_package_comes_only_from_its_index_and_with_its_hash(anna, pers
     share.end()
 
 
+def test_a_lock_of_poetry_binds_packages_to_their_commits_and_indexes(anna, person):
+    offline = wheels(public := Path("wheels").absolute())
+    for name, version in ("kit", "1.0"), ("numpy", "0.1"):
+        (folder := Path("lab", name).absolute()).mkdir(parents=True)
+        wheel = f"{name}-{version}-py3-none-any.whl"
+        (public / "kit-1.0-py3-none-any.whl").rename(folder / wheel) if name == "kit" else (folder / wheel).touch()
+        (folder / "index.html").write_text(f'<a href="{wheel}">{wheel}</a>')
+    for wheel in list(public.glob("*.whl")):
+        (folder := public / wheel.name.split("-")[0]).mkdir(exist_ok=True)
+        wheel.rename(folder / wheel.name)
+        (folder / "index.html").write_text(f'<a href="{wheel.name}">{wheel.name}</a>')
+    (public / "uv.toml").write_text(f'offline = true\nindex-url = "{public.as_uri()}"\n')
+
+    tool = person("tool")
+    backend = '[build-system]\nrequires = []\nbuild-backend = "uv_build"\n[project]\nname = "tool"\nversion = "1"'
+    tool.write(**{"pyproject.toml": backend.replace("[]", '["uv_build"]')})
+    (tool.folder / "src/tool").mkdir(parents=True)
+    for state in "locked", "later":
+        commit(tool.write(**{"src/tool/__init__.py": f"STATE = {state!r}"}))
+    locked = tool.git("rev-parse", "HEAD~").strip()
+    lock = f"""
+        [[package]]
+        name = "kit"
+        version = "1.0"
+        source = {{ type = "legacy", url = "{Path("lab").absolute().as_uri()}" }}
+        [[package]]
+        name = "numpy"
+        version = "2.4"
+        [[package]]
+        name = "tool"
+        version = "1"
+        source = {{ type = "git", url = "{tool.folder.as_uri()}", resolved_reference = "{locked}" }}
+    """
+    project = PROJECT.format(f'kit", "torch==2.4+cu126", "tool @ git+{tool.folder.as_uri()}')
+    script = OWN_LOOP + "if 'ben' in os.getcwd(): print('has', __import__('kit').VERSION, __import__('tool').STATE)"
+    commit(anna.write(**{"train.py": script, "pyproject.toml": project, "poetry.lock": lock}))
+    assert "has 1.0 locked" in trained(anna, person("ben"), "-- python train.py", **offline)
+
+
 def test_a_frozen_list_installs_without_the_creators_build_and_with_its_python(anna, person):
     offline = wheels(Path("wheels").absolute())
     frozen = "torch==2.4+cu126\nnvidia-cublas-cu12==12.6\nkit==1.0\n"

@@ -1,8 +1,8 @@
 //! A black box as an [`Objective`], so that protocol and daemon need not know it.
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::{Arc, OnceLock};
 
 use parking_lot::Mutex;
 use rumormill::data::{listed, printable};
@@ -29,6 +29,8 @@ pub struct Function {
     pub start: Option<Start>,
     /// The Python that has started this program.
     pub(super) parent: Option<Mutex<Parent>>,
+    /// The model at the point with which its callback has ended the run.
+    accepted: OnceLock<State>,
     tally: Mutex<Tally>,
     calls: AtomicU64,
     /// The values of the first and the last models, by their hashes and by seed.
@@ -40,8 +42,16 @@ pub struct Function {
 impl Function {
     pub(crate) fn new(pool: Pool, start: Option<Start>, parent: Option<Parent>) -> Function {
         pool.is_persistent.store(parent.is_some(), Ordering::Relaxed);
-        let (tally, calls, values, was_compared) = Default::default();
-        Function { pool, start, parent: parent.map(Mutex::new), tally, calls, values, was_compared }
+        Function {
+            pool,
+            start,
+            parent: parent.map(Mutex::new),
+            accepted: OnceLock::new(),
+            tally: Mutex::default(),
+            calls: AtomicU64::default(),
+            values: Mutex::default(),
+            was_compared: AtomicBool::default(),
+        }
     }
 
     /// Number of calls that a node makes at once.
@@ -175,8 +185,12 @@ impl Objective for BlackBoxObjective {
     fn note_round(&self, round: u64, point: &[f64]) {
         let Some(function) = &self.function else { return };
         let recent = function.tally.lock().recent();
-        if let Some(parent) = &function.parent {
-            parent.lock().call_back(round, point, recent);
+        let Some(parent) = &function.parent else { return };
+        if parent.lock().is_accepted(round, point, recent) {
+            let state = self.domain.state(self.tensors(), &self.domain.coordinates_of(point));
+            let state =
+                function.accepted.get_or_init(|| state.unwrap_or_else(|| self.base.clone()));
+            self.tell(function, state);
         }
     }
 
@@ -218,8 +232,9 @@ impl Objective for BlackBoxObjective {
     fn finish(&self, state: &State) -> Option<State> {
         let function = self.function.as_ref()?;
         function.tally.lock().conclude();
-        let start = self.is_worse_than_start(state).then(|| self.base.clone());
-        self.tell(function, start.as_ref().unwrap_or(state));
-        start
+        let start = || self.is_worse_than_start(state).then(|| self.base.clone());
+        let other = function.accepted.get().cloned().or_else(start);
+        self.tell(function, other.as_ref().unwrap_or(state));
+        other
     }
 }

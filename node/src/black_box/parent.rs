@@ -12,8 +12,8 @@ use crate::system::{self, Stream};
 /// The program that waits for the result.
 pub(crate) struct Parent {
     socket: Stream,
-    /// Gets a message for each line with which the parent lets the run go on. `None` if it has no callback.
-    answers: Option<Receiver<()>>,
+    /// Whether the callback has accepted each point that it was shown. `None` if there is no callback.
+    answers: Option<Receiver<bool>>,
     /// The first round that the callback has not seen.
     next_round: u64,
 }
@@ -29,8 +29,8 @@ impl Parent {
         let start: Start = serde_json::from_str(&line)?;
         let (answered, answers) = channel();
         std::thread::spawn(move || {
-            while from.skip_until(b'\n').is_ok_and(|len| len > 0) {
-                let _ = answered.send(());
+            for line in from.lines().map_while(Result::ok) {
+                let _ = answered.send(line == "accepted");
             }
             system::end_self();
         });
@@ -43,13 +43,13 @@ impl Parent {
         let _ = self.socket.write_all(format!("{line}\n").as_bytes());
     }
 
-    /// Gives the callback the point of a round that it has not seen, and waits until it returns.
-    pub(super) fn call_back(&mut self, round: u64, point: &[f64], recent: f64) {
+    /// Gives the callback the point of a round that it has not seen, and returns whether it ends the run with that point.
+    pub(super) fn is_accepted(&mut self, round: u64, point: &[f64], recent: f64) -> bool {
         if self.answers.is_none() || round < self.next_round {
-            return;
+            return false;
         }
         self.next_round = round + 1;
         self.send(&json!({"round": round, "x": point, "fun": recent}));
-        let _ = self.answers.as_ref().map(Receiver::recv);
+        self.answers.as_ref().is_some_and(|answers| answers.recv() == Ok(true))
     }
 }

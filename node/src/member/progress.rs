@@ -109,15 +109,23 @@ fn no_peer_warning(progress: &ProgressUpdate, other_runs: usize) -> String {
         _ if has_public_relays(&progress.addresses) => {
             text += "Members meet through public relays. "
         }
+        Some(address) if reach(address) == Reach::Loopback => {
+            text += &format!(
+                "This node has only a loopback address, on which mDNS finds nobody: start the other nodes of this machine with \
+                 --peer {address}. "
+            );
+        }
         Some(address) => {
-            text += &format!("On another machine run: rumormill join {address} ");
+            text += &format!(
+                "mDNS does not reach every network, so give a node of this run --peer {address}, or on a new machine run: rumormill \
+                 join {address} "
+            );
             text += match reach(address) {
-                Reach::Loopback => "(this address works only on this machine). ",
                 Reach::Private => {
                     "(this address works only in this network; `rumormill share` prints a line for other networks). "
                 }
                 Reach::Vpn => "(this address works within this machine's VPN). ",
-                Reach::Public | Reach::Relayed | Reach::PublicRelays => "",
+                Reach::Loopback | Reach::Public | Reach::Relayed | Reach::PublicRelays => "",
             };
         }
         None => text += "This machine has no network address. ",

@@ -13,11 +13,12 @@ use super::packages::{text, value};
 const PYTORCH: [&str; 3] = ["torch", "torchvision", "torchaudio"];
 
 /// The libraries that PyTorch's builds bring along, without a suffix such as `-cu12`.
-const DEVICE_LIBRARIES: [&str; 23] = [
+const DEVICE_LIBRARIES: [&str; 24] = [
     "cuda-bindings",
     "cuda-pathfinder",
     "cuda-toolkit",
     "nvidia-cublas",
+    "nvidia-cuda-cccl",
     "nvidia-cuda-cupti",
     "nvidia-cuda-nvrtc",
     "nvidia-cuda-runtime",
@@ -56,7 +57,7 @@ fn name_in(line: &str) -> String {
 }
 
 /// The lines of a requirements file. One that ends with a backslash goes on.
-fn lines(requirements: &str) -> Vec<String> {
+pub(super) fn lines(requirements: &str) -> Vec<String> {
     requirements.replace("\r\n", "\n").replace("\\\n", " ").lines().map(String::from).collect()
 }
 
@@ -79,6 +80,8 @@ pub(super) fn for_any_device(requirements: &str) -> String {
         let name = name_in(&line);
         if PYTORCH.contains(&name.as_str()) {
             kept += &(without_build(&line) + "\n");
+        } else if line.trim() == "--require-hashes" {
+            // PyTorch has none any more. Those of the other packages are checked without this line, too.
         } else if !(is_device_library(&name) && line.contains("==")) {
             kept += &(line + "\n");
         }
@@ -98,6 +101,18 @@ pub(super) fn split_pins(requirements: &str) -> [String; 2] {
         }
     }
     [pytorch, others]
+}
+
+/// The pins of PyTorch among these requirements that name a build, without that build.
+pub(super) fn without_builds<'a>(requirements: impl Iterator<Item = &'a str>) -> String {
+    let of_pytorch = requirements.filter(|line| PYTORCH.contains(&name_in(line).as_str()));
+    let with_build = of_pytorch.filter(|line| line.contains("==") && line.contains('+'));
+    // Poetry writes `torch (==2.4+cpu)`.
+    let plain = |line: &str| {
+        let (requirement, marker) = line.split_at(line.find(';').unwrap_or(line.len()));
+        requirement.replace(['(', ')', ' '], "") + marker
+    };
+    with_build.map(|line| without_build(&plain(line)) + "\n").collect()
 }
 
 fn tables<'a>(table: &'a Table, keys: &[&str]) -> impl Iterator<Item = &'a Table> + use<'a> {
@@ -146,13 +161,15 @@ pub(super) fn of_the_device(lock: &Table) -> BTreeSet<String> {
     found
 }
 
-/// What a lock of Poetry or PDM says.
+/// What a lock of Poetry or PDM says, as lines of requirements files.
 #[derive(Debug, Default, PartialEq)]
 pub(super) struct Constraints {
-    /// The versions and hashes, as lines of a requirements file. A package with several versions is left to the resolver.
+    /// The versions and hashes. A package with several versions is left to the resolver.
     pub(super) lines: String,
-    /// The further indexes of its packages.
-    pub(super) indexes: BTreeSet<String>,
+    /// What replaces the project's own requirements: the commits of packages from git, and PyTorch without its build.
+    pub(super) overrides: String,
+    /// The packages that the project needs from further indexes, each after its index.
+    pub(super) of_indexes: Vec<[String; 2]>,
 }
 
 impl Constraints {
@@ -164,14 +181,22 @@ impl Constraints {
             else {
                 continue;
             };
-            let hashes = tables(package, &["files"]).filter_map(|file| text(file, &["hash"]));
-            let hashes = hashes.map(|hash| format!(" --hash={hash}"));
-            versions.entry(name).or_default().entry(version).or_default().extend(hashes);
-            if text(package, &["source", "type"]).as_deref() == Some("legacy") {
-                constraints.indexes.extend(text(package, &["source", "url"]));
+            let marker = text(package, &["markers"]).or(text(package, &["markers", "main"]));
+            let marker = marker.map(|marker| format!(" ; {marker}")).unwrap_or_default();
+            if let Some(address) = git_address(package) {
+                constraints.overrides +=
+                    &format!("{name}{} @ {address}{marker}\n", extras(package));
+                continue;
             }
+            let pin = format!("{name}=={version}{marker}");
+            constraints.overrides += &without_builds([pin.as_str()].into_iter());
+            let hashes = tables(package, &["files"]).filter_map(|file| text(file, &["hash"]));
+            let hashes = String::from_iter(hashes.map(|hash| format!(" --hash={hash}")));
+            if let Some(index) = further_index(package).filter(|_| is_always_needed(package)) {
+                constraints.of_indexes.push([index, format!("{pin}{hashes}")]);
+            }
+            *versions.entry(name).or_default().entry(version).or_default() += &hashes;
         }
-        constraints.indexes.retain(|index| !index.starts_with(PYTORCH_INDEX));
         for (name, versions) in versions.iter().filter(|(_, versions)| versions.len() == 1) {
             for (version, hashes) in versions {
                 constraints.lines += &for_any_device(&format!("{name}=={version}{hashes}"));
@@ -179,6 +204,47 @@ impl Constraints {
         }
         constraints
     }
+}
+
+/// The locked commit of a package from git. Poetry's keys come first, and PDM's second.
+fn git_address(package: &Table) -> Option<String> {
+    let either = |poetry, pdm| text(package, &["source", poetry]).or(text(package, &[pdm]));
+    let (url, commit) = (either("url", "git")?, either("resolved_reference", "revision")?);
+    let url = match url.split_once(':') {
+        Some((host, path)) if !url.contains("://") => format!("ssh://{host}/{path}"),
+        _ => url,
+    };
+    let folder = either("subdirectory", "subdirectory");
+    let folder = folder.map(|folder| format!("#subdirectory={folder}")).unwrap_or_default();
+    Some(format!("git+{url}@{commit}{folder}"))
+}
+
+/// The extras of a package that the project uses, in brackets. Poetry locks only their dependencies.
+fn extras(package: &Table) -> String {
+    let dependencies = package.get("dependencies").map(ToString::to_string).unwrap_or_default();
+    let dependencies = dependencies.replace('\\', "");
+    let used = match package.get("extras") {
+        Some(toml::Value::Table(all)) => {
+            let is_used = |extra: &&String| dependencies.contains(&format!("extra == \"{extra}\""));
+            Vec::from_iter(all.keys().filter(is_used).map(String::as_str))
+        }
+        Some(toml::Value::Array(used)) => used.iter().filter_map(toml::Value::as_str).collect(),
+        _ => Vec::new(),
+    };
+    if used.is_empty() { String::new() } else { format!("[{}]", used.join(",")) }
+}
+
+/// The index of a package that comes neither from PyPI nor from PyTorch.
+fn further_index(package: &Table) -> Option<String> {
+    let is_index = text(package, &["source", "type"])? == "legacy";
+    text(package, &["source", "url"]).filter(|url| is_index && !url.starts_with(PYTORCH_INDEX))
+}
+
+/// Whether a package belongs to no extra of the project, and not only to groups for its developers.
+fn is_always_needed(package: &Table) -> bool {
+    let groups = package.get("groups").and_then(toml::Value::as_array);
+    package.get("optional").and_then(toml::Value::as_bool) != Some(true)
+        && groups.is_none_or(|groups| groups.contains(&"main".into()))
 }
 
 #[cfg(test)]
@@ -230,8 +296,36 @@ mod tests {
             source = { type = 'legacy', url = 'https://lab.example' }\n\
             [[package]]\nname = 'b'\nversion = '1'\n[[package]]\nname = 'b'\nversion = '2'\n\
             [[package]]\nname = 'torch'\nversion = '2.4+cu121'\nfiles = [{ hash = 'sha256:0b' }]\n";
-        let Constraints { lines, indexes } = Constraints::of(&lock.parse().unwrap());
-        assert_eq!(lines, "a==1 --hash=sha256:0a\ntorch==2.4\n");
-        assert_eq!(Vec::from_iter(indexes), ["https://lab.example"]);
+        let Constraints { lines, overrides, of_indexes } = Constraints::of(&lock.parse().unwrap());
+        assert_eq!([lines, overrides], ["a==1 --hash=sha256:0a\ntorch==2.4\n", "torch==2.4\n"]);
+        assert_eq!(of_indexes, [["https://lab.example", "a==1 --hash=sha256:0a"]]);
+    }
+
+    #[test]
+    fn a_package_from_git_has_its_locked_commit() {
+        let lock = r#"
+            [[package]]
+            name = "a"
+            version = "1"
+            dependencies = { c = { optional = true, markers = 'extra == "fast"' } }
+            extras = { fast = ["c"], slow = ["d"] }
+            source = { type = "git", url = "git@lab.example:a.git", reference = "HEAD", resolved_reference = "0a" }
+            [[package]]
+            name = "b"
+            version = "1"
+            git = "https://lab.example/b"
+            revision = "0b"
+            subdirectory = "py"
+        "#;
+        let expected = "a[fast] @ git+ssh://git@lab.example/a.git@0a\n\
+            b @ git+https://lab.example/b@0b#subdirectory=py\n";
+        assert_eq!(Constraints::of(&lock.parse().unwrap()).overrides, expected);
+    }
+
+    #[test]
+    fn no_device_library_of_the_pinned_pytorch_reaches_a_friend() {
+        let kept = for_any_device(include_str!("../../../.ci/requirements.txt"));
+        let mut names = kept.lines().map(name_in);
+        assert_eq!(names.find(|name| name.contains("nvidia") || name.contains("cuda")), None);
     }
 }

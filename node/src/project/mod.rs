@@ -10,6 +10,7 @@ pub(crate) mod environment;
 pub mod listing;
 mod lock;
 pub(crate) mod packages;
+mod portable;
 mod store;
 mod uv;
 

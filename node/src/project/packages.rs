@@ -5,6 +5,7 @@ use std::path::Path;
 use toml::Table;
 
 use super::listing::Listing;
+use super::lock::without_builds;
 
 /// Files that name packages in a way that uv cannot read.
 const UNREAD: [&str; 5] =
@@ -28,6 +29,8 @@ pub(crate) struct Packages {
     pub(super) python: Option<String>,
     /// The version of Python that its creator has, unless the project names one.
     pub(super) creators_python: Option<String>,
+    /// The versions of PyTorch that `pyproject.toml` or a script pins with a build, without that build.
+    pub(super) pytorch: String,
     /// The files with packages that a friend does not get.
     pub(crate) unread: Vec<String>,
 }
@@ -84,7 +87,11 @@ impl Packages {
                 || (path.ends_with(".txt") && path.contains("requirements"))
         };
         let others = listing.files.iter().map(|file| &file.path).filter(is_other);
+        let of_inline = inline.as_ref().and_then(|(_, own)| own.get("dependencies"));
+        let lists = [of_inline, value(&project, &["project", "dependencies"])];
+        let named = lists.into_iter().filter_map(|list| list?.as_array()).flatten();
         Packages {
+            pytorch: without_builds(named.filter_map(toml::Value::as_str)),
             unread: others.filter(|_| sources.is_empty()).cloned().collect(),
             sources,
             lock: of_script.or_else(|| of_project.find_map(present)),

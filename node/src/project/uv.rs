@@ -7,8 +7,9 @@ use std::process::{Command, Stdio};
 use anyhow::{Context, Result, ensure};
 use toml::Table;
 
-use super::lock::{Constraints, for_any_device, of_the_device, split_pins};
+use super::lock::{Constraints, of_the_device, split_pins};
 use super::packages::Packages;
+use super::portable::Copies;
 use crate::script::Workplace;
 use crate::storage::file::write_atomically;
 
@@ -88,6 +89,7 @@ impl Uv<'_> {
 
         let mut wanted = Vec::from_iter(always.iter().map(|name| (*name).to_owned()));
         let mut limits = Vec::new();
+        let mut replaced = packages.pytorch.clone();
         match &packages.lock {
             Some(lock) if packages.is_locked_by_uv() => {
                 let [pytorch, others] = self.install_locked(lock)?;
@@ -95,17 +97,23 @@ impl Uv<'_> {
                 limits.extend(["--constraints".into(), self.write("locked.txt", &others)?]);
             }
             Some(lock) => {
-                let Constraints { lines, indexes } = Constraints::of(&self.read_lock(lock)?);
+                let Constraints { lines, overrides, of_indexes } =
+                    Constraints::of(&self.read_lock(lock)?);
                 limits.extend(["--constraints".into(), self.write("locked.txt", &lines)?]);
-                limits.extend(indexes.into_iter().map(|index| format!("--index={index}")));
+                replaced += &overrides;
+                of_indexes.iter().try_for_each(|[index, line]| self.install_from(index, line))?;
             }
             None => {}
         }
-        let portable = self.portable_requirements()?;
+        if !replaced.is_empty() {
+            limits.extend(["--overrides".into(), self.write("overrides.txt", &replaced)?]);
+        }
+        let mut copies = Copies::default();
         for source in &packages.sources {
-            if let (REQUIREMENTS, Some(file)) = (source.as_str(), &portable) {
-                wanted.extend(["--requirements".into(), utf8(file)?]);
-            } else if source == REQUIREMENTS || !packages.is_locked_by_uv() {
+            if source == REQUIREMENTS {
+                let file = copies.of(&self.place.folder.join(source), 0)?;
+                wanted.extend(["--requirements".into(), utf8(&file)?]);
+            } else if !packages.is_locked_by_uv() {
                 wanted.extend(["--requirements".into(), source.clone()]);
             }
         }
@@ -156,21 +164,13 @@ impl Uv<'_> {
         Ok(())
     }
 
-    /// A copy of `requirements.txt` without the creator's build of PyTorch, if it names one. The copy lies beside the file, because
-    /// that may name other files.
-    fn portable_requirements(&self) -> Result<Option<tempfile::TempPath>> {
-        let Ok(text) = std::fs::read_to_string(self.place.folder.join(REQUIREMENTS)) else {
-            return Ok(None);
-        };
-        let portable = for_any_device(text.trim_start_matches('\u{feff}'));
-        if portable.lines().eq(text.lines()) {
-            return Ok(None);
-        }
-        let mut name = tempfile::Builder::new();
-        let copy = name.prefix("requirements-").suffix(".txt").tempfile_in(&self.place.folder);
-        let path = copy.with_context(|| self.place.folder.display().to_string())?.into_temp_path();
-        write_atomically(&path, portable)?;
-        Ok(Some(path))
+    /// Installs one package from its own index. Given all packages at once, uv would take each name that this index has from there.
+    fn install_from(&self, index: &str, line: &str) -> Result<()> {
+        let (index, file) = (format!("--index={index}"), self.write("package.txt", line)?);
+        let is_installed = self.run(&["pip", "install", "--no-deps", &index, "-r", &file], &[])?;
+        // This system may not need it. If it does, the hash keeps a stranger's package of that name out.
+        ensure!(is_installed || line.contains("--hash"), FAILED);
+        Ok(())
     }
 
     fn read_lock(&self, lock: &str) -> Result<Table> {

@@ -24,7 +24,7 @@ pub(super) enum Role {
 }
 
 /// The headers of each role, without capitals, blanks and underscores. The first one is the usual one.
-const HEADERS: [(Role, &[&str]); 8] = [
+const HEADERS: [(Role, &[&str]); 9] = [
     (Role::Name, &["name", "parameter", "param", "parametername", "option", "variable"]),
     (
         Role::Value,
@@ -47,6 +47,25 @@ const HEADERS: [(Role, &[&str]); 8] = [
     (Role::Type, &["type", "dtype"]),
     (Role::Whole, &["int", "integer", "integrality", "whole"]),
     (Role::Fixed, &["fixed", "frozen"]),
+    (Role::Rate, &["rend"]),
+];
+
+const FISHTEST: [Role; 6] =
+    [Role::Name, Role::Value, Role::Min, Role::Max, Role::Sigma, Role::Rate];
+const OPEN_BENCH: [Role; 7] =
+    [Role::Name, Role::Type, Role::Value, Role::Min, Role::Max, Role::Sigma, Role::Rate];
+
+/// The table that OpenBench shows of a tuning. `Curr` has the tuned values.
+const DIGEST: [(&str, Option<Role>); 9] = [
+    ("name", Some(Role::Name)),
+    ("curr", Some(Role::Value)),
+    ("start", None),
+    ("min", Some(Role::Min)),
+    ("max", Some(Role::Max)),
+    ("c", None),
+    ("cend", Some(Role::Sigma)),
+    ("r", None),
+    ("rend", Some(Role::Rate)),
 ];
 
 /// The role that a header names.
@@ -55,7 +74,7 @@ pub(super) fn role_of(header: &str) -> Option<Role> {
     HEADERS.iter().find(|(_, names)| names.contains(&header.as_str())).map(|(role, _)| *role)
 }
 
-/// The lists of engine tuners. They have no header.
+/// The lists of engine tuners. They need no header.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Tuner {
     /// `name,value,min,max,c_end,r_end`
@@ -80,18 +99,21 @@ impl Roles {
         let has_type = first.get(1).is_some_and(|cell| ["int", "float"].contains(&cell));
         let (roles, tuner): (&[Role], _) = match cells {
             ..=3 => (&[Name, Value, Sigma], None),
-            6 => (&[Name, Value, Min, Max, Sigma, Rate], Some(Tuner::Fishtest)),
-            7 if has_type => (&[Name, Type, Value, Min, Max, Sigma, Rate], Some(Tuner::OpenBench)),
+            6 => (&FISHTEST, Some(Tuner::Fishtest)),
+            7 if has_type => (&OPEN_BENCH, Some(Tuner::OpenBench)),
             _ => {
                 return Err(format!(
                     "has {cells} cells, and no header says what they mean; add one, such as name,value,sigma,min,max"
                 ));
             }
         };
+        Ok(Roles::of_list(roles.iter().copied().map(Some).collect(), tuner))
+    }
+
+    fn of_list(of_columns: Vec<Option<Role>>, tuner: Option<Tuner>) -> Roles {
         let notes =
             tuner.map(|tuner| format!("it is read as a list of {tuner:?}, with c_end as sigma"));
-        let of_columns = roles.iter().copied().map(Some).collect();
-        Ok(Roles { of_columns, tuner, notes: Vec::from_iter(notes) })
+        Roles { of_columns, tuner, notes: Vec::from_iter(notes) }
     }
 
     /// The columns that a header names. `has_numbers` says whether a column holds any.
@@ -99,7 +121,19 @@ impl Roles {
         header: &StringRecord,
         has_numbers: impl Fn(usize) -> bool,
     ) -> Result<Roles, String> {
+        if header.iter().map(plain_name).eq(DIGEST.map(|(name, _)| name)) {
+            return Ok(Roles {
+                of_columns: DIGEST.map(|(_, role)| role).into(),
+                tuner: Some(Tuner::OpenBench),
+                notes: vec!["it is read as a digest of OpenBench, starting from Curr".into()],
+            });
+        }
         let mut roles = Vec::from_iter(header.iter().map(role_of));
+        if roles == FISHTEST.map(Some) || roles == OPEN_BENCH.map(Some) {
+            let is_fishtest = roles.len() == FISHTEST.len();
+            let tuner = if is_fishtest { Tuner::Fishtest } else { Tuner::OpenBench };
+            return Ok(Roles::of_list(roles, Some(tuner)));
+        }
         let quoted = |column: usize| format!("{:?}", excerpt(&header[column]));
         for (column, role) in roles.iter().enumerate().filter(|(_, role)| role.is_some()) {
             if let Some(earlier) = roles[..column].iter().position(|other| other == role) {

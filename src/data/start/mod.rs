@@ -58,6 +58,9 @@ const NUMBERS: [Role; 5] = [Role::Value, Role::Sigma, Role::Min, Role::Max, Role
 /// Cells that give no sigma, and no bound.
 const NOTHING: [&str; 7] = ["", "-", "–", "none", "null", "na", "n/a"];
 
+/// What OpenBench takes for a `c_end` of zero, if the parameter is whole.
+const OPEN_BENCH_WHOLE_SIGMA: f64 = 0.5;
+
 /// Names of a last row that adds the others up.
 const TOTALS: [&str; 6] = ["total", "totals", "grandtotal", "sum", "summe", "gesamt"];
 
@@ -104,7 +107,24 @@ pub fn parameters(bytes: &[u8]) -> Result<Parameters, String> {
     if found.is_empty() {
         return Err(format!("has no parameter; {FORM}"));
     }
+    let fractions = Vec::from_iter(found.iter().filter(|row| !row.is_whole));
+    if roles.tuner == Some(Tuner::Fishtest) && !fractions.is_empty() {
+        let names = crate::listed(fractions.iter().map(|row| format!("{:?}", excerpt(&row.name))));
+        notes
+            .push(format!("these are read as fractions: {names}; a column type can say otherwise"));
+    }
     Ok(Parameters { rows: found, tuner: roles.tuner, notes })
+}
+
+/// Whether a row in Fishtest's form is an option of an engine, which is whole. Fishtest's results have decimals, and other tuners
+/// copy its form for fractions.
+fn is_engine_option(row: &Parameter) -> bool {
+    let range = row.max.zip(row.min).map_or(0.0, |(max, min)| max - min);
+    let sigma = row.sigma.unwrap_or_default();
+    // Stockfish prints a twentieth of the range.
+    let is_of_stockfish = range >= 2.0 && (20.0 * sigma - range).abs() < 1e-6;
+    row.min.iter().chain(&row.max).all(|bound| bound.fract() == 0.0)
+        && (row.value.fract() == 0.0 || sigma >= 1.0 || is_of_stockfish)
 }
 
 /// The text with empty lines in place of those that begin with `#`. Such a line stays if it is a header, as numpy writes them.
@@ -247,13 +267,24 @@ impl Reader<'_> {
         let value = value.ok_or(format!("{:?} has no value; {FORM}", excerpt(name)))?;
         let sigma =
             if self.answer(row, Role::Fixed)? { Some(0.0) } else { self.number(row, Role::Sigma)? };
-        // Fishtest tunes the options of an engine, which are whole. Its results have decimals, and other tuners copy its form.
-        let is_option = self.roles.tuner == Some(Tuner::Fishtest)
-            && min.iter().chain(&max).all(|bound| bound.fract() == 0.0)
-            && sigma >= Some(if value.fract() == 0.0 { 0.5 } else { 1.0 });
-        let is_whole = is_option || self.has_whole_type(row)? || self.answer(row, Role::Whole)?;
+        let is_whole = self.has_whole_type(row)? || self.answer(row, Role::Whole)?;
         let rate = self.number(row, Role::Rate)?;
-        Ok(Parameter { name: name.into(), value, sigma, min, max, is_whole, rate })
+        let mut parameter = Parameter { name: name.into(), value, sigma, min, max, is_whole, rate };
+        match self.roles.tuner {
+            Some(Tuner::Fishtest) => parameter.is_whole = is_engine_option(&parameter),
+            Some(Tuner::OpenBench) => {
+                // A digest has no types, but writes the bounds of fractions with decimals.
+                let has_decimals = |role| self.cell(row, role).contains(['.', ',']);
+                if self.roles.column(Role::Type).is_none() {
+                    parameter.is_whole = !has_decimals(Role::Min) && !has_decimals(Role::Max);
+                }
+                if parameter.is_whole && sigma == Some(0.0) {
+                    parameter.sigma = Some(OPEN_BENCH_WHOLE_SIGMA);
+                }
+            }
+            None => {}
+        }
+        Ok(parameter)
     }
 
     /// Whether the last row is called a total, and has the sum of a column.

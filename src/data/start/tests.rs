@@ -59,6 +59,28 @@ fn bounds_and_whole_numbers_come_from_columns_and_from_the_lists_of_tuners() {
 }
 
 #[test]
+fn a_small_step_of_fishtest_leaves_an_option_whole() {
+    for header in ["", "name,value,min,max,c_end,r_end\n"] {
+        for row in ["depth,3,0,6,0.3,0.0020", "depth,2.96,0,6,0.3,0.002", "flag,1,0,1,0.05,0.002"] {
+            assert!(first(&format!("{header}{row}")).is_whole, "{header}{row}");
+        }
+    }
+    let notes = parameters(b"a,1,0,9,1,0.002\nb,0.7,0,2,0.05,0.002").unwrap().notes;
+    assert!(notes[1].starts_with("these are read as fractions: \"b\";"), "{notes:?}");
+}
+
+#[test]
+fn open_bench_goes_on_from_its_digest_and_tunes_whole_numbers_without_a_step() {
+    let digest = "Name,Curr,Start,Min,Max,C,C_end,R,R_end\n\
+        Razor,251.3000,240,0,480,30.0000,0.0000,0.0010,0.0020\n\
+        Base,1.2500,1.0000,0.0000,2.0000,0.2000,0.1000,0.0010,0.0020\n";
+    assert_eq!(read(digest).unwrap()[0], ("Razor".into(), 251.3, Some(0.5)));
+    let rows = parameters(digest.as_bytes()).unwrap().rows;
+    assert_eq!([rows[0].is_whole, rows[1].is_whole], [true, false]);
+    assert_eq!(first("Depth, int, 3, 1, 6, 0, 0.002").sigma, Some(0.5));
+}
+
+#[test]
 fn a_wrong_row_is_named() {
     for (text, expected) in [
         ("a,1\nb,x\n", "line 2: \"x\" is no finite number"),

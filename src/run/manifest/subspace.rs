@@ -93,7 +93,7 @@ pub struct Subspace {
 }
 
 /// Changes of the aggregation, for experiments. No file and no message has them, so they are no
-/// part of a run's identity, and all values of this type are equal.
+/// part of a run's id, and all nodes of a run must get the same ones.
 #[derive(Clone, Default, derive_more::Debug)]
 pub struct Overrides {
     /// A rule that a user has written. It replaces [`Subspace::selection`].
@@ -106,8 +106,13 @@ pub struct Overrides {
 }
 
 impl PartialEq for Overrides {
-    fn eq(&self, _: &Overrides) -> bool {
-        true
+    fn eq(&self, other: &Overrides) -> bool {
+        let Overrides { rule, is_unclipped, trusts_all } = self;
+        let is_same_rule = match (rule, &other.rule) {
+            (Some(own), Some(other)) => Arc::ptr_eq(own, other),
+            (own, other) => own.is_none() && other.is_none(),
+        };
+        is_same_rule && *is_unclipped == other.is_unclipped && *trusts_all == other.trusts_all
     }
 }
 

@@ -156,7 +156,7 @@ mod tests {
 
     #[test]
     fn petgraph_reads_what_is_written() {
-        let text = write(&Topology::from_edges(3, [(0, 1), (1, 2)]).unwrap());
+        let text = write(&Topology::from_edges(3, [(0, 1), (1, 2)]).unwrap(), |_| None);
         let graph: UnGraph<String, Option<Attributes2>> = serde_json::from_str(&text).unwrap();
         assert_eq!((graph.node_count(), graph.edge_count()), (3, 2));
     }

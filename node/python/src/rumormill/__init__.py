@@ -73,7 +73,7 @@ def minimize(
     args: Any = (),
     bounds: Any = None,
     integrality: Any = None,
-    callback: Callable[[Any], Any] | None = None,
+    callback: Callable[..., Any] | None = None,
     share: bool = False,
     ticket: str | None = None,
     on_ticket: Callable[[str], None] | None = None,

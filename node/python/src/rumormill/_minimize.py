@@ -34,9 +34,8 @@ class Result:
     """What the command prints with `--json`."""
 
 
-@dataclass(frozen=True)
-class Progress:
-    """What a callback gets if its parameter is called `intermediate_result`."""
+class Progress(dict[str, Any]):
+    """What a callback gets if its parameter is called `intermediate_result`. As in scipy, it is also a dict."""
 
     x: Any
     """The present point, in the form of `x0`."""
@@ -44,6 +43,10 @@ class Progress:
     """The mean of this machine's last calls, which were near that point."""
     nit: int
     """The number of rounds so far."""
+
+    def __init__(self, x: Any, fun: float, nit: int) -> None:
+        super().__init__(x=x, fun=fun, nit=nit)
+        self.x, self.fun, self.nit = x, fun, nit
 
 
 def parameters_of(function: Callable[..., Any]) -> list[inspect.Parameter] | None:
@@ -86,23 +89,27 @@ class Call:
 class Callback:
     """Shows the user each round's point, until the callback asks for the end or fails."""
 
-    def __init__(self, function: Callable[[Any], Any], form: Form) -> None:
+    def __init__(self, function: Callable[..., Any], form: Form) -> None:
         self.function, self.form = function, form
         self.takes_result = [parameter.name for parameter in parameters_of(function) or ()] == ["intermediate_result"]
-        self.is_done = False
+        self.accepted: list[float] | None = None
         self.error: Exception | None = None
 
-    def show(self, line: dict[str, Any]) -> None:
-        if self.is_done:
-            return
+    def accepts(self, line: dict[str, Any]) -> bool:
+        """Whether the run ends with the point of this line."""
+        if self.accepted or self.error:
+            return False
         x = self.form.point(line["x"])
         progress = Progress(x, math.nan if line["fun"] is None else line["fun"], line["round"])
         try:
-            self.is_done = self.function(progress if self.takes_result else x) is True
+            is_accepted = bool(self.function(intermediate_result=progress) if self.takes_result else self.function(x))
         except StopIteration:
-            self.is_done = True
+            is_accepted = True
         except Exception as error:
-            self.is_done, self.error = True, error
+            is_accepted, self.error = False, error
+        if is_accepted:
+            self.accepted = line["x"]
+        return is_accepted
 
 
 def print_ticket(ticket: str) -> None:
@@ -126,13 +133,15 @@ def converse(node: Node, start: dict[str, Any], callback: Callback | None, answe
     with suppress(ConnectionError), node.connection.makefile("rb") as lines:
         node.connection.sendall(json.dumps(start | {"has_callback": callback is not None}).encode() + b"\n")
         for line in map(json.loads, lines):
-            if callback is None or "round" not in line:
+            if callback and "round" in line:
+                node.connection.sendall(b"accepted\n" if callback.accepts(line) else b"\n")
+                is_over = callback.error is not None
+            else:
                 answer.update(line)
-                continue
-            callback.show(line)
-            if callback.is_done:
+                # The node has now measured the accepted point.
+                is_over = callback is not None and callback.accepted is not None
+            if is_over:
                 node.stop()
-            node.connection.sendall(b"\n")
 
 
 def minimize(
@@ -166,4 +175,5 @@ def minimize(
     report = node.output.result() or {}
     value = answer.get("fun") or (report["loss"]["mean"] if command == "local" else report["loss"])
     fun = math.nan if value is None else float(value)
-    return Result(form.point(answer["x"]), fun, answer["calls"], answer["dropped"], report)
+    point = callback.accepted if callback and callback.accepted else answer["x"]
+    return Result(form.point(point), fun, answer["calls"], answer["dropped"], report)

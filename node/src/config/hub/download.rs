@@ -2,6 +2,7 @@
 //!
 //! All files of a model are those of one commit. Only the answer 404 means that a model lacks a file. The cache remembers that, too.
 
+use std::cell::RefCell;
 use std::io::{Read, Write};
 use std::path::{Path, PathBuf};
 use std::sync::mpsc::{SyncSender, sync_channel};
@@ -28,23 +29,61 @@ const SILENCE_S: u64 = 20;
 /// Maximum number of times that a file is asked for.
 const ATTEMPTS_MAX: u32 = 3;
 
+/// The longest wait that a rate limit may ask for. The hub counts requests in windows of five minutes.
+const RATE_WAIT_MAX_S: u64 = 360;
+
+type Answer = ureq::http::Response<ureq::Body>;
+
+/// An answer that has no file.
+#[derive(Debug, thiserror::Error)]
+#[error("the hub has answered {status}")]
+struct Refusal {
+    status: u16,
+    /// The seconds for which it asks to wait.
+    wait_s: Option<u64>,
+}
+
+/// The answer, if it has a file.
+fn granted(answer: Answer) -> Result<Answer> {
+    if answer.status().is_success() {
+        return Ok(answer);
+    }
+    let header = |name: &str| answer.headers().get(name)?.to_str().ok();
+    // Such as `"resolvers";r=0;t=55`.
+    let of_window =
+        || header("ratelimit")?.split(';').find_map(|part| part.trim().strip_prefix("t="));
+    let wait_s = of_window().or(header("retry-after")).and_then(|text| text.trim().parse().ok());
+    Err(Refusal { status: answer.status().as_u16(), wait_s }.into())
+}
+
 fn variable(name: &str) -> Option<String> {
     std::env::var(name).ok().filter(|value| !value.is_empty())
+}
+
+/// A variable that names a path. It may begin with `~`.
+fn path_variable(name: &str) -> Option<PathBuf> {
+    let path = PathBuf::from(variable(name)?);
+    let at_home = || Some(std::env::home_dir()?.join(path.strip_prefix("~").ok()?));
+    at_home().or(Some(path))
+}
+
+fn is_set(name: &str) -> bool {
+    variable(name)
+        .is_some_and(|value| ["1", "ON", "YES", "TRUE"].contains(&value.to_uppercase().as_str()))
 }
 
 /// The folder of a model. Downloads what the cache lacks.
 pub(super) fn fetch(name: &Name) -> Result<PathBuf> {
     let Name { model, revision } = name;
-    let cache = variable("XDG_CACHE_HOME")
-        .map(PathBuf::from)
-        .or_else(|| Some(std::env::home_dir()?.join(".cache")));
-    let home = variable("HF_HOME").map(PathBuf::from).or_else(|| Some(cache?.join("huggingface")));
+    let cache =
+        path_variable("XDG_CACHE_HOME").or_else(|| Some(std::env::home_dir()?.join(".cache")));
+    let home = path_variable("HF_HOME").or_else(|| Some(cache?.join("huggingface")));
     let home = home.context("the hub's cache has no place; set HF_HOME")?;
-    let folder = variable("HF_HUB_CACHE")
-        .map_or(home.join("hub"), PathBuf::from)
+    let folder = path_variable("HF_HUB_CACHE")
+        .unwrap_or(home.join("hub"))
         .join(format!("models--{}", model.replace('/', "--")));
     Hub::new(&home, model, folder)?.snapshot(revision).with_context(|| {
-        format!("cannot download {model} at {revision} from the hub; check the connection and the name, or name a local folder")
+        format!("cannot download {model} at {revision} from the hub; check the name, try again later, or name a local folder")
     })
 }
 
@@ -53,7 +92,8 @@ struct Hub {
     agent: ureq::Agent,
     /// Where its files are, before the revision.
     address: String,
-    token: Option<String>,
+    /// It is dropped if the hub refuses it.
+    token: RefCell<Option<String>>,
     silence: Duration,
     folder: PathBuf,
 }
@@ -61,13 +101,13 @@ struct Hub {
 impl Hub {
     fn new(home: &Path, model: &str, folder: PathBuf) -> Result<Hub> {
         let stored = || {
-            std::fs::read_to_string(
-                variable("HF_TOKEN_PATH").map_or(home.join("token"), PathBuf::from),
-            )
-            .ok()
+            std::fs::read_to_string(path_variable("HF_TOKEN_PATH").unwrap_or(home.join("token")))
+                .ok()
         };
-        let token =
-            variable("HF_TOKEN").or_else(stored).map(|token| format!("Bearer {}", token.trim()));
+        let token = variable("HF_TOKEN")
+            .or_else(stored)
+            .filter(|_| !is_set("HF_HUB_DISABLE_IMPLICIT_TOKEN"));
+        let token = RefCell::new(token.map(|token| format!("Bearer {}", token.trim())));
         let silence = Duration::from_secs(
             variable("HF_HUB_DOWNLOAD_TIMEOUT")
                 .and_then(|text| text.parse::<u32>().ok())
@@ -85,6 +125,7 @@ impl Hub {
         // The token goes to the hub, and not to the servers to which it redirects.
         let config = ureq::Agent::config_builder()
             .tls_config(tls.build())
+            .http_status_as_error(false)
             .redirect_auth_headers(ureq::config::RedirectAuthHeaders::SameHost)
             .timeout_connect(Some(silence));
         let endpoint = variable("HF_ENDPOINT").unwrap_or_else(|| "https://huggingface.co".into());
@@ -106,7 +147,7 @@ impl Hub {
         needed("tokenizer.json")?;
         for file in OPTIONAL {
             // Another program may have filled the cache, and need not have asked for these.
-            if !is_offline() {
+            if !is_set("HF_HUB_OFFLINE") {
                 self.file(&commit, file)?;
             }
         }
@@ -131,7 +172,7 @@ impl Hub {
         {
             return Ok(commit);
         }
-        let commit = retried(|| {
+        let commit = self.retried(|| {
             let request = self.agent.head(format!(
                 "{}/{}/config.json",
                 self.address,
@@ -143,7 +184,7 @@ impl Hub {
                 .timeout_global(Some(self.silence))
                 .build()
                 .call()?;
-            Ok(answer
+            Ok(granted(answer)?
                 .headers()
                 .get("x-repo-commit")
                 .and_then(|commit| commit.to_str().ok())
@@ -158,7 +199,45 @@ impl Hub {
     }
 
     fn with_token<B>(&self, request: ureq::RequestBuilder<B>) -> ureq::RequestBuilder<B> {
-        self.token.iter().fold(request, |request, token| request.header("authorization", token))
+        let token = self.token.borrow();
+        token.iter().fold(request, |request, token| request.header("authorization", token))
+    }
+
+    /// Asks the hub, and again after failures that may pass. The answer 404 is `None`.
+    fn retried<T>(&self, ask: impl Fn() -> Result<Option<T>>) -> Result<Option<T>> {
+        ensure!(!is_set("HF_HUB_OFFLINE"), "HF_HUB_OFFLINE is set, and the cache lacks it");
+        let mut attempts = 0;
+        loop {
+            attempts += 1;
+            let error = match ask() {
+                Ok(answer) => return Ok(answer),
+                Err(error) => error,
+            };
+            match error.downcast_ref() {
+                Some(Refusal { status: 404, .. }) => return Ok(None),
+                // An expired token is refused for public models, too.
+                Some(Refusal { status: 401, .. }) if self.token.take().is_some() => {
+                    say!(
+                        "note: the hub does not accept your token, so the download goes on without it"
+                    );
+                    attempts -= 1;
+                }
+                Some(Refusal { status: 401 | 403, .. }) => {
+                    bail!("there is no such model, or it needs a valid token in HF_TOKEN")
+                }
+                Some(&Refusal { status: 429, wait_s: Some(wait_s @ ..=RATE_WAIT_MAX_S) })
+                    if attempts < ATTEMPTS_MAX =>
+                {
+                    say!("the hub limits its requests, and asks to wait for {wait_s} s");
+                    std::thread::sleep(Duration::from_secs(wait_s + 1));
+                }
+                Some(Refusal { status: 429, .. }) if attempts == ATTEMPTS_MAX => {
+                    bail!("the hub limits its requests; a token in HF_TOKEN raises the limit")
+                }
+                _ if attempts == ATTEMPTS_MAX => return Err(error),
+                _ => std::thread::sleep(Duration::from_millis(500 << attempts)),
+            }
+        }
     }
 
     /// Where the cache has a file. `None` if the model lacks it.
@@ -169,7 +248,7 @@ impl Hub {
             create_parent(&path)?;
             let address = format!("{}/{commit}/{name}", self.address);
             if busy("downloading the model", || {
-                retried(|| self.download(&address, &path).map(Some))
+                self.retried(|| self.download(&address, &path).map(Some))
             })
             .context(name.to_owned())?
             .is_none()
@@ -212,7 +291,7 @@ fn read(
     request: ureq::RequestBuilder<ureq::typestate::WithoutBody>,
     sender: &SyncSender<Result<(Vec<u8>, usize)>>,
 ) -> Result<()> {
-    let body = request.call()?.into_body();
+    let body = granted(request.call()?)?.into_body();
     let (total, mut body) = (body.content_length().unwrap_or(0) as usize, body.into_reader());
     loop {
         let mut piece = vec![0; 1 << 16];
@@ -220,32 +299,6 @@ fn read(
         piece.truncate(len);
         if sender.send(Ok((piece, total))).is_err() || len == 0 {
             return Ok(());
-        }
-    }
-}
-
-fn is_offline() -> bool {
-    variable("HF_HUB_OFFLINE")
-        .is_some_and(|value| ["1", "ON", "YES", "TRUE"].contains(&value.to_uppercase().as_str()))
-}
-
-/// Asks the hub, and again after failures that may pass. The answer 404 is `None`.
-fn retried<T>(ask: impl Fn() -> Result<Option<T>>) -> Result<Option<T>> {
-    ensure!(!is_offline(), "HF_HUB_OFFLINE is set, and the cache lacks it");
-    let mut attempts = 0;
-    loop {
-        attempts += 1;
-        let error = match ask() {
-            Ok(answer) => return Ok(answer),
-            Err(error) => error,
-        };
-        match error.downcast_ref() {
-            Some(ureq::Error::StatusCode(404)) => return Ok(None),
-            Some(ureq::Error::StatusCode(401 | 403)) => {
-                bail!("there is no such model, or it needs a token in HF_TOKEN")
-            }
-            _ if attempts == ATTEMPTS_MAX => return Err(error),
-            _ => std::thread::sleep(Duration::from_millis(500 << attempts)),
         }
     }
 }

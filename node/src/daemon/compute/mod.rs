@@ -52,6 +52,11 @@ impl Compute {
         }
     }
 
+    /// Whether the node's script has the run's last model, and only runs its own code from now on.
+    pub(crate) fn has_script_ended_training(&self) -> bool {
+        self.script.as_ref().is_some_and(|session| session.has_last_model())
+    }
+
     /// Lets the final model be compared with this.
     pub(crate) fn with_baseline(self, baseline: Option<Baseline>) -> Compute {
         Compute { baseline, ..self }

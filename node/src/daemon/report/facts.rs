@@ -8,6 +8,9 @@ use rumormill::sparse::settings::ENDLESS_STEPS;
 
 use crate::daemon::peers::names::Names;
 
+/// A small GPT kept half of its gain at a load of 0.23, and none at 0.6.
+const LOAD_WITHOUT_GAIN: f64 = 0.4;
+
 /// The rounds until the first line, once the number of members has changed.
 const ROUNDS: u64 = 16;
 
@@ -37,6 +40,9 @@ impl Facts {
             format!("share of all accepted steps: {}", listed(self.steps.iter().map(share)));
         if let Some(load) = self.load {
             text += &format!("; communication load {load:.2}");
+            if load >= LOAD_WITHOUT_GAIN {
+                text += ", at which the links leave little or no gain over training alone (train for longer, or fewer parameters)";
+            }
         }
         if let Some(loss) = self.held_out {
             text += &format!("; your script's last held-out loss {loss:.4}");
@@ -112,6 +118,8 @@ mod tests {
         let facts = Facts { steps, load: Some(0.07), held_out: Some(1.93) };
         let page = include_str!("../../../docs/guides/will-it-pay.md");
         assert!(page.contains(&facts.sentence().unwrap()), "{:?}", facts.sentence());
+        let slow = Facts { load: Some(0.6), steps: facts.steps.clone(), ..facts };
+        assert!(slow.sentence().unwrap().contains("little or no gain"));
         let few = Facts { load: None, held_out: None, ..facts };
         assert!(few.sentence().unwrap().ends_with("Ben 25 %"));
         assert_eq!(Facts { steps: vec![("Anna".into(), 0)], ..few }.sentence(), None);

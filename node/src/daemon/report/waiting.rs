@@ -115,6 +115,9 @@ impl Inspector<'_> {
 
     /// What the node waits for, if it cannot go on.
     pub(crate) fn waits_for(&self) -> Option<String> {
+        if self.compute.has_script_ended_training() {
+            return None;
+        }
         if let Some(fetch) = &self.sync.fetch {
             return Some(format!("the model of the run is being fetched{}", fetch.progress()));
         }

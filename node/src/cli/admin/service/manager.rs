@@ -2,12 +2,17 @@
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
+use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
 
 use super::job::ServiceJob;
+use crate::config::busy::busy;
 
 const IS_LAUNCHD: bool = cfg!(target_os = "macos");
+
+/// How long a service may take to end. launchd kills it sooner.
+const UNLOAD_MAX: Duration = Duration::from_secs(120);
 
 /// Which service is meant.
 #[derive(Clone, Debug, clap::Args)]
@@ -151,9 +156,30 @@ impl Service {
         call("systemctl", &[&[&*format!("--{}", self.scope())], arguments].concat())
     }
 
+    fn launchd_domain(&self) -> String {
+        if self.system { "system".into() } else { format!("gui/{}", self.user().id) }
+    }
+
     fn launchctl(&self, verb: &str) -> Result<()> {
-        let domain = if self.system { "system".into() } else { format!("gui/{}", self.user().id) };
-        call("launchctl", &[verb, &domain, text(&self.definition_file()?)?])
+        call("launchctl", &[verb, &self.launchd_domain(), text(&self.definition_file()?)?])
+    }
+
+    /// `bootout` returns before the job has ended, and until then the job cannot be loaded again.
+    fn unload_from_launchd(&self) -> Result<()> {
+        // launchd calls it a failure if the service was not loaded.
+        let _ = self.launchctl("bootout");
+        let target = format!("{}/{}", self.launchd_domain(), self.name());
+        let began = Instant::now();
+        busy("waiting for the service to end", || {
+            while call("launchctl", &["print", &target]).is_ok() {
+                ensure!(
+                    began.elapsed() < UNLOAD_MAX,
+                    "the service has not ended; `launchctl print {target}` shows its state"
+                );
+                std::thread::sleep(Duration::from_millis(200));
+            }
+            Ok(())
+        })
     }
 
     /// Fails if this user cannot have such a service.
@@ -198,9 +224,8 @@ impl Service {
     }
 
     pub(super) fn stop(&self) -> Result<()> {
-        // launchd calls it a failure if the service was not loaded.
         if IS_LAUNCHD {
-            self.launchctl("bootout").or(Ok(()))
+            self.unload_from_launchd()
         } else {
             self.systemctl(&["disable", "--now", &self.name()])
         }
