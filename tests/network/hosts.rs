@@ -188,7 +188,7 @@ fn without_multicast_a_node_says_what_to_do_and_that_works() {
     let path = init(&folder, 2, "48");
     let [a, b] = ["a", "b"].map(|name| text(&folder.path().join(name)).to_owned());
     let first = network.node("h0", &["--run", &path, "--data-dir", &a]);
-    let says = first.wait_for("On another machine run: rumormill join ");
+    let says = first.wait_for("on a new machine run: rumormill join ");
     let address = says.split("rumormill join ").nth(1).unwrap().split(' ').next().unwrap();
     let survey = network.start("h0", &["doctor", "--data-dir", &a]).end().stderr;
     let code = survey.split_whitespace().last().unwrap();
