@@ -505,6 +505,19 @@ impl Protocol {
             && self.neighbors.greeted().any(|(_, certified)| certified < self.certified())
     }
 
+    /// Whether a member that has not withdrawn lacks the last model, and may still come for it. Either its link was lost within
+    /// `patience`, or it has fallen silent in a run whose scripts have ended.
+    pub fn owes_the_model(&self, patience: Time, now: Time) -> bool {
+        let state = self.state();
+        let voters = state.voters();
+        let lacks_it = |(id, certified): (&NodeId, u64)| {
+            let works = |own| voters.is_candidate(own) && !voters.is_resting(own);
+            certified < self.certified() && state.roster().origin(id).is_some_and(works)
+        };
+        let is_one_silent = state.stage().is_paused() && self.neighbors.greeted().any(lacks_it);
+        is_one_silent || self.neighbors.lost_within(patience, now).any(lacks_it)
+    }
+
     /// Tells the protocol the [digest](crate::consensus::block::model_digest) of the model after `certified` heights with this
     /// chain. This node's *final* on height `certified + 1` names it. If the digest comes too late, or the chain is
     /// another one by then, no model is named.

@@ -46,6 +46,8 @@ pub struct Ruleset {
     pub common_validation: bool,
     /// Dirichlet shards of a regression get ranges of its target. Otherwise, they differ only in size.
     pub target_ranges: bool,
+    /// A run ends with its untrained model only if the validation rows favor it by more than chance.
+    pub untrained_model_needs_lead: bool,
     /// All steps of a member count as they were taken: in its record's weight, in the run's step and in its credit.
     pub steps_as_taken: bool,
     /// The rules of the subspace method.
@@ -102,6 +104,7 @@ impl Ruleset {
         loss_anew_after_rollback: true,
         common_validation: true,
         target_ranges: true,
+        untrained_model_needs_lead: true,
         steps_as_taken: true,
         subspace: SubspaceRuleset {
             aggregator: Rule::selection,

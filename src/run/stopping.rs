@@ -133,12 +133,14 @@ struct Losses {
 }
 
 impl Losses {
-    fn with(before: Option<Losses>, last: Validated) -> Losses {
+    /// The base model stays the best only if it leads by more than the part `base_lead` of its loss.
+    fn with(before: Option<Losses>, last: Validated, base_lead: f32) -> Losses {
         let Some(Losses { best, fallen, .. }) = before else {
             return Losses { last, best: last, fallen: last };
         };
         let has_fallen = last.loss < fallen.loss - PROGRESS * fallen.loss.abs();
-        let best = if last.loss < best.loss { last } else { best };
+        let lead = if best.heights == 0 { base_lead * best.loss.abs() } else { 0.0 };
+        let best = if last.loss < best.loss + lead { last } else { best };
         Losses { last, best, fallen: if has_fallen { last } else { fallen } }
     }
 
@@ -149,6 +151,16 @@ impl Losses {
         let patience = (self.fallen.heights / share).clamp(least, longest(manifest, PATIENCE_MAX));
         self.last.heights >= self.fallen.heights + patience
     }
+}
+
+/// The part of its loss by which an untrained model can lead on the validation rows by chance. A model that training has
+/// made earlier needs no lead, because keeping it costs little.
+fn lead_by_chance(manifest: &Manifest) -> f32 {
+    let is_untrained = manifest.continues.is_none();
+    if !is_untrained || !manifest.ruleset().untrained_model_needs_lead {
+        return 0.0;
+    }
+    1.0 / (manifest.validation_rows as f32).sqrt()
 }
 
 /// The limit of a patience or a decay that is `usual` in other runs. SPSA learns little in each of
@@ -194,7 +206,8 @@ impl Stopping {
         });
         let decay_end = self.flat_from.map(|_| self.heights);
         if let Some(heights) = height.checked_sub(1).filter(|_| is_validated) {
-            self.losses = Some(Losses::with(self.losses, Validated { heights, loss: report.loss }));
+            let model = Validated { heights, loss: report.loss };
+            self.losses = Some(Losses::with(self.losses, model, lead_by_chance(manifest)));
         }
         if report.elapsed_s > self.elapsed_s {
             let took_s = (report.elapsed_s - self.elapsed_s) / f32::from(steps.max(1));
@@ -395,6 +408,16 @@ mod tests {
                 Some(Validated { heights: best, loss: 1.0 })
             );
         }
+    }
+
+    #[test]
+    fn the_untrained_model_counts_only_if_its_lead_exceeds_chance() {
+        let best = |validation_rows| {
+            let run = Manifest { validation_rows, ..run(20) };
+            let end = follow(run.clone(), |heights| 1.0 + 0.1 * heights, |_| 1.0);
+            end.earlier_best(&run).map(|model| model.heights)
+        };
+        assert_eq!([25, 400].map(best), [Some(1), Some(0)]);
     }
 
     #[test]

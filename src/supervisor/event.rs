@@ -128,6 +128,8 @@ pub struct Standing {
     pub fetched: u64,
     /// Whether the node hands its vote over, and stops afterwards.
     pub is_leaving: bool,
+    /// Whether it still waits for a member that was cut off, and lacks the last model.
+    pub owes_model: bool,
     /// Whether the run has ended, and the node stays for late members.
     pub is_staying: bool,
     /// The time after which the node gives up, if it has such a limit and has made no progress for

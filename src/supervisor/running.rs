@@ -61,8 +61,8 @@ impl Running {
         }
         let Some(standing) = self.standing else { return Wait::endless(Awaited::OwnWork) };
         if standing.is_leaving {
-            let until = Limit::Silence(deadlines.handover);
-            return Wait { on: Awaited::Handover, until, then: Then::End };
+            let on = if standing.owes_model { Awaited::CutOffMember } else { Awaited::Handover };
+            return Wait { on, until: Limit::Silence(deadlines.handover), then: Then::End };
         }
         match standing.script {
             _ if awaits_founders(&standing) => Wait::endless(Awaited::Founders),

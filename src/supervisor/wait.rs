@@ -59,6 +59,8 @@ pub enum Awaited {
     LateMembers,
     /// The voters, to agree that this node leaves. They take over its vote, if it has one.
     Handover,
+    /// A member that was cut off shortly before the end, to come for the last model.
+    CutOffMember,
     /// The node, to write its model and stop.
     NodeStop,
     /// Scripts that are being ended.
@@ -122,7 +124,7 @@ impl Awaited {
         let seconds = match self {
             NewProject | Progress => 0,
             Creator | Voters => 2,
-            LastSteps | Handover => 5,
+            LastSteps | Handover | CutOffMember => 5,
             FirstStep | Round | NodeStop => 60,
             OwnWork | Inviter | Founders | User | Packages | Script | RunEnd | LateMembers
             | ScriptExit | Restart => return None,
@@ -150,6 +152,7 @@ impl fmt::Display for Awaited {
             Awaited::Progress => "the nodes to close a round or to agree on one",
             Awaited::LateMembers => "members that come late",
             Awaited::Handover => "the voters to agree that this node leaves",
+            Awaited::CutOffMember => "a member that was cut off, to give it the final model",
             Awaited::NodeStop => "the node to write its model and stop",
             Awaited::ScriptExit => "your script to exit",
             Awaited::Restart => "the next start of your script",

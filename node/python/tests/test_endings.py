@@ -1,7 +1,9 @@
 """Each command ends or names its wait, and friends need not be online together."""
 
 import json
+import os
 import re
+import signal
 from pathlib import Path
 
 import pytest
@@ -103,6 +105,20 @@ def test_the_last_member_serves_the_model_and_one_that_knows_the_end_says_so(per
     (anna.folder / "hurry").touch()
     returned.end()
     server.interrupt().end()
+
+
+@pytest.mark.slow
+def test_a_friend_that_is_cut_off_in_the_last_seconds_gets_the_final_model(person):
+    (anna, share, _), (ben, join, _) = pair(person, STEPS="400")
+    os.kill(join.process.pid, signal.SIGSTOP)
+    share.line("Ben is away")
+    for each in anna, ben:
+        (each.folder / "hurry").touch()
+    share.line("to give it the final model")
+    os.kill(join.process.pid, signal.SIGCONT)
+    assert "may lack" not in share.end()
+    assert "its weights are in" not in join.end()
+    assert steps_of(join)[-1][1] >= steps_of(share)[-1][1] - 1
 
 
 @pytest.mark.parametrize("flags", ["--max-steps 300", "--no-overlap"])

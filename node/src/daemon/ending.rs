@@ -5,6 +5,7 @@ use std::time::Duration;
 use rumormill::protocol::message::Refusal;
 use rumormill::run::failure::Failure;
 use rumormill::run::script_loss;
+use rumormill_supervisor::{DEADLINES, duration};
 use tracing::warn;
 
 use crate::daemon::Daemon;
@@ -38,8 +39,29 @@ impl Daemon {
         is_removed.then_some(Refusal::Removed).or(told)
     }
 
+    /// Whether a node that leaves has done all that the others need of it, or has waited long enough.
+    pub(super) fn has_left(&self) -> bool {
+        let Some(waited) = self.life.leaving.map(|since| since.elapsed()) else { return false };
+        if waited > duration(DEADLINES.handover) {
+            if !self.protocol.may_go() {
+                self.tell_failed_handover();
+            }
+            return true;
+        }
+        let owes_a_height =
+            self.protocol.owes_a_height() && waited <= duration(DEADLINES.last_height);
+        self.protocol.may_go() && !owes_a_height && !self.owes_the_model()
+    }
+
+    /// Whether this node leaves with its script, and a member that was cut off may still come for the last model.
+    pub(super) fn owes_the_model(&self) -> bool {
+        self.life.leaving.is_some()
+            && self.compute.has_script_ended_training()
+            && self.protocol.owes_the_model(DEADLINES.round, self.now())
+    }
+
     /// Says what follows for a node whose leaving the voters have not decided in time.
-    pub(super) fn tell_failed_handover(&self) {
+    fn tell_failed_handover(&self) {
         let state = self.protocol.state();
         let origin = state.roster().origin(&self.protocol.id());
         if origin.is_some_and(|me| state.voters().voting().contains(&me)) {

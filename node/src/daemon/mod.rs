@@ -14,7 +14,7 @@ use libp2p::Multiaddr;
 use rumormill::base::keys::Keys;
 use rumormill::base::time::Time;
 use rumormill::protocol::{Config, Input, Protocol};
-use rumormill_supervisor::{DEADLINES, Standing, duration};
+use rumormill_supervisor::Standing;
 use tokio::sync::{mpsc, watch};
 use tracing::{error, info, warn};
 
@@ -303,16 +303,7 @@ impl Daemon {
             if self.sync.next.is_some() || self.peers.is_superseded {
                 break Ending::Followed;
             }
-            if self.life.leaving.is_some_and(|since| since.elapsed() > duration(DEADLINES.handover))
-            {
-                self.tell_failed_handover();
-                break Ending::Stopped;
-            }
-            if let Some(since) = self.life.leaving
-                && self.protocol.may_go()
-                && (!self.protocol.owes_a_height()
-                    || since.elapsed() > duration(DEADLINES.last_height))
-            {
+            if self.has_left() {
                 break Ending::Stopped;
             }
             self.do_chores()?;
@@ -361,6 +352,7 @@ impl Daemon {
         }
         self.protocol.set_time_of_day(unix_s(), self.now());
         self.stated.follow(&self.protocol, &mut self.disk);
+        self.peers.are_needless = self.compute.has_script_ended_training();
         self.presence.note_end(&self.protocol, self.peers.links.keys());
         if self.reports.is_due() {
             self.reports.standing = Some(self.standing());
@@ -424,6 +416,7 @@ impl Daemon {
             certified: self.protocol.certified(),
             fetched: fetch.map_or(0, |fetch| fetch.arrived()),
             is_leaving: self.life.leaving.is_some(),
+            owes_model: self.owes_the_model(),
             is_staying: self.life.stay
                 && (self.protocol.is_finished() || self.protocol.state().stage().is_paused()),
             ..Standing::default()

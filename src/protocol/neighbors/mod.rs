@@ -35,14 +35,21 @@ const SLOW_S: f64 = 0.02;
 /// Up to this many neighbors on slow links are all told at once what this node says in a decision.
 const SPOKEN_TO_MAX: usize = 8;
 
+/// A member whose link was lost.
+struct CutOff {
+    at: Time,
+    /// The number of heights that it had certified.
+    certified: u64,
+}
+
 /// All neighbors.
 #[derive(Default)]
 pub struct Neighbors {
     all: BTreeMap<NodeId, Link>,
     /// Neighbors that began an exchange before the run had started here. They are answered when it starts.
     unanswered: BTreeSet<NodeId>,
-    /// Members whose links were lost before they had certified the end, and when.
-    cut_off: BTreeMap<NodeId, Time>,
+    /// Members whose links were lost before they had certified the end.
+    cut_off: BTreeMap<NodeId, CutOff>,
     clock_streams: u64,
     /// Whether this node has heard something new in the decision, or said something itself. Neighbors wait for both.
     has_news: bool,
@@ -81,7 +88,7 @@ impl Neighbors {
         // A neighbor that never exchanged anything may be leaving just now.
         let exchanged = link.has_exchanged() && !link.has_offended();
         if exchanged && link.certified() < deciding.state().heights(&run.rules.manifest) {
-            self.cut_off.insert(peer, now);
+            self.cut_off.insert(peer, CutOff { at: now, certified: link.certified() });
         }
         self.cut_off.retain(|peer, _| deciding.origin(peer).is_some());
     }
@@ -292,8 +299,18 @@ impl Neighbors {
             let ended = link.certified() == certified && link.difference().is_none();
             ended && link.has_heard_of(certified)
         };
-        let is_gone = |lost: &Time| now.since(*lost) > run.config.linger;
+        let is_gone = |lost: &CutOff| now.since(lost.at) > run.config.linger;
         !awaits && self.cut_off.values().all(is_gone) && self.all.values().all(same)
+    }
+
+    /// The members whose links were lost within the last `span`, with their numbers of certified heights.
+    pub(super) fn lost_within(
+        &self,
+        span: Time,
+        now: Time,
+    ) -> impl Iterator<Item = (&NodeId, u64)> {
+        let recent = self.cut_off.iter().filter(move |(_, lost)| now.since(lost.at) <= span);
+        recent.map(|(member, lost)| (member, lost.certified))
     }
 
     /// The exchanges with every neighbor. DADAO's constants hold for the realized rate.

@@ -20,7 +20,8 @@ use crate::run::manifest::{
 };
 use crate::run::ruleset::{Ruleset, SparseRuleset, SubspaceRuleset};
 
-const RELEASE_0_6: Ruleset = Ruleset { target_ranges: false, ..Ruleset::PRESENT };
+const RELEASE_0_6: Ruleset =
+    Ruleset { target_ranges: false, untrained_model_needs_lead: false, ..Ruleset::PRESENT };
 
 const RELEASE_0_5: Ruleset = Ruleset { common_validation: false, ..RELEASE_0_6 };
 

@@ -67,6 +67,8 @@ pub(crate) struct Peers {
     pub(crate) friends: friends::Friends,
     /// Whether the run's creator has gone on with another project.
     pub(super) is_superseded: bool,
+    /// Whether this node's script has its last model, so that other members may leave.
+    pub(super) are_needless: bool,
     /// The number of a later training, from 0, if a peer has shown the creator's run for that.
     pub(super) later_training: Option<u32>,
     /// The nodes of whose refusal the user was told.
@@ -118,6 +120,7 @@ impl Peers {
             door,
             friends: Default::default(),
             is_superseded: false,
+            are_needless: false,
             later_training: None,
             told_refused: BTreeSet::new(),
             requests: BTreeMap::new(),
@@ -284,6 +287,7 @@ impl Peers {
     ) -> bool {
         let is_fixed = matches!(self.neighbors, Peering::Only(_));
         protocol.is_finished()
+            || self.are_needless
             // The others begin the run of a later training when their scripts do.
             || ((is_fixed || protocol.manifest().earlier_trainings > 0) && age < GONE)
             || !(network.is_named(peer) || self.links.is_empty())
