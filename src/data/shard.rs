@@ -370,10 +370,19 @@ mod tests {
         let targets = Vec::from_iter((0..1000).map(|row| (row * 7 % 1000) as f32));
         let features = crate::Features::Text(Vec::new());
         let table = Table { features, labels: vec![0; 1000], targets };
-        let shards = Shards::Dirichlet(0.1).split(&strata(&table), 5, 1).unwrap();
-        let sum = |rows: &[u32]| rows.iter().map(|row| table.targets[*row as usize]).sum::<f32>();
-        let large = shards.iter().filter(|rows| rows.len() > 50);
-        let means = Vec::from_iter(large.map(|rows| sum(rows) / rows.len() as f32));
-        assert!(means.iter().any(|mean| (mean - 500.0).abs() > 150.0), "{means:?}");
+        // The part of all rows that lie in their shard's most frequent tenth of the targets.
+        let concentration = |alpha| {
+            let shards = Shards::Dirichlet(alpha).split(&strata(&table), 5, 1).unwrap();
+            let most = |rows: &Vec<u32>| {
+                let mut counts = [0; 10];
+                for row in rows {
+                    counts[table.targets[*row as usize] as usize / 100] += 1;
+                }
+                counts.into_iter().max().unwrap()
+            };
+            f64::from(shards.iter().map(most).sum::<u32>()) / 1000.0
+        };
+        let [unlike, alike] = [0.1, 1000.0].map(concentration);
+        assert!(unlike > 0.3 && alike < 0.15, "{unlike} {alike}");
     }
 }

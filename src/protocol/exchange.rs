@@ -86,11 +86,13 @@ impl Protocol {
     fn on_hello(
         &mut self,
         from: NodeId,
-        manifest: Box<Manifest>,
+        mut manifest: Box<Manifest>,
         start: Option<Start>,
         answer: bool,
         out: &mut Vec<Output>,
     ) {
+        // No message has these.
+        manifest.subspace.overrides.clone_from(&self.run.rules.manifest.subspace.overrides);
         let is_same_start = start.is_none_or(|start| {
             !self.is_started() || start.genesis_id == self.run.rules.genesis_id
         });

@@ -109,8 +109,10 @@ fn each_ignored_test_is_run_by_a_part_of_ci() {
         for (line, next) in source.lines().zip(source.lines().skip(1)) {
             let Some(reason) = line.trim_start().strip_prefix("#[ignore") else { continue };
             let part = reason.strip_prefix(" = \"").and_then(|reason| reason.split_once(": "));
-            let is_run =
-                part.is_some_and(|(part, _)| scripts.contains(&format!("ignored_tests {part}")));
+            let is_run = part.is_some_and(|(part, _)| {
+                let calls = ["ignored_tests", "tests_with_data"];
+                calls.iter().any(|call| scripts.contains(&format!("{call} {part}")))
+            });
             assert!(is_run && next.contains("fn "), "{}: {line}", file.display());
             assert!(names.insert(next.trim().to_owned()), "two ignored tests are named {next}");
         }

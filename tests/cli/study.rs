@@ -25,6 +25,7 @@ fn the_defense_holds_where_the_mean_fails_and_the_kept_command_repeats_the_study
     assert!(held["grade"] == "holds" && held["undefended"]["grade"] == "fails", "{held}");
     let table = read(&home, "first/runs.csv");
     assert!(table.lines().count() == 1 + 4 * 2 && table.contains(",'=<i>d,"), "{table}");
+    assert!(!table.contains("stalled"), "{table}");
     let page = read(&home, "first/report.html");
     assert!(page.contains("DEFENSE HOLDS") && page.contains("=&lt;i&gt;d"), "{page}");
     assert_eq!(page.matches("<svg").count(), 3);

@@ -5,10 +5,10 @@ use std::str::FromStr;
 
 use rumormill::base::time::Time;
 use rumormill::data::listed;
-use rumormill_simulator::network::Action;
+use rumormill_simulator::network::{Action, Simulation};
+use rumormill_simulator::trainer::ModelTrainer;
 use rumormill_topology::Topology;
 
-use super::simulated::Network;
 use crate::config::roles::{Nodes, find_all, label};
 
 /// The value of one of these flags: `NODES:FROM[-TO]`.
@@ -128,7 +128,7 @@ impl Outage {
 
     /// Lets it begin now, and returns when it ends. The run may stand still meanwhile, so the end
     /// is planned by its pace, which is the time that it needs for one percent.
-    fn begin(&self, network: &mut Network, percent_s: f64) -> Time {
+    fn begin(&self, network: &mut Simulation<ModelTrainer>, percent_s: f64) -> Time {
         let now = network.now;
         let end =
             self.to.map(|to| now + Time::from_secs_f64(f64::from(to - self.from) * percent_s));
@@ -168,7 +168,12 @@ impl<'a> Schedule<'a> {
     }
 
     /// Begins the outages that are due in a run that has closed `rounds` of `all`.
-    pub(super) fn advance(&mut self, network: &mut Network, rounds: u64, all: u64) {
+    pub(super) fn advance(
+        &mut self,
+        network: &mut Simulation<ModelTrainer>,
+        rounds: u64,
+        all: u64,
+    ) {
         for index in 0..self.outages.len() {
             let (outage, None) = self.outages[index] else { continue };
             let is_awaited = |(other, end): &(&Outage, Option<Time>)| {

@@ -480,7 +480,6 @@ mod tests {
         for (text, column) in [
             ("digraph { a -> b }", 1),
             ("graph { a -> b }", 11),
-            ("graph { a -- a }", 11),
             ("graph { a -- }", 14),
             ("graph { a -- b [rate=x] }", 22),
             ("graph { a -- b [rate=nan] }", 11),

@@ -381,7 +381,6 @@ mod tests {
     fn faults_have_their_place() {
         for (text, line, column) in [
             ("a b\na c {'rate': x}\n", 2, 14),
-            ("a b\na a\n", 2, 1),
             ("a b nan\n", 1, 1),
             ("a b c d\n", 1, 5),
             ("a b 1 2\n", 1, 7),

@@ -3,7 +3,7 @@
 use proptest::prelude::*;
 use proptest::test_runner::RngSeed;
 use rumormill_topology::format::{Format, ParseError, detect, parse, write};
-use rumormill_topology::{Attributes, Topology, TopologyBuilder};
+use rumormill_topology::{Attributes, Topology, TopologyBuilder, Warning};
 
 /// Formats that store names and all attributes.
 const FULL: [Format; 5] =
@@ -123,7 +123,13 @@ proptest! {
                 TestCaseError::fail(format!("{format}: {error}\n{text}"))
             })?;
             prop_assert_eq!(&parsed.topology, &topology, "{}:\n{}", format, text);
-            prop_assert_eq!(parsed.warnings, vec![], "{}:\n{}", format, text);
+            let has_dead_edge = topology.edges().iter().any(|edge| edge.loss == Some(1.0));
+            let is_expected = match parsed.warnings[..] {
+                [] => !has_dead_edge,
+                [Warning::DeadEdges { .. }] => has_dead_edge,
+                _ => false,
+            };
+            prop_assert!(is_expected, "{}: {:?}\n{}", format, parsed.warnings, text);
         }
     }
 

@@ -13,7 +13,7 @@ use rumormill_topology::Topology;
 
 use super::args::LocalArgs;
 use super::plan::LocalPlan;
-use super::{new_plan, run_plan};
+use super::single_run::{new_plan, run_plan};
 use crate::config::language::{Stages, folder_bytes, is_head_on_new_decoder};
 use crate::console::{refuse_if, span};
 use crate::driver::Remote;
