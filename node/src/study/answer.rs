@@ -211,29 +211,33 @@ impl Answer {
             }
             _ => (judgment.grade, judgment.reason),
         };
-        if let Some(caveat) = answer.caveat(design, case) {
+        for caveat in
+            [answer.harmless_attack(case), answer.harmful_defense(design)].iter().flatten()
+        {
             answer.reason += &format!(" {caveat}");
         }
         Ok(answer)
     }
 
-    /// What the run without a defense takes away from the verdict.
-    fn caveat(&self, design: &Design, case: &Case) -> Option<String> {
-        let undefended = self.undefended.as_ref().filter(|it| it.end == End::Finished)?;
-        let mean = |run| Some(self.scores.iter().find(|scores| scores.run == run)?.mean);
-        let harm = mean(Kind::Undefended)? - mean(Kind::Attacked)?;
-        if harm > HARM_SHARE * undefended.limit? {
-            let harm = design.criterion.scale.cost(harm);
-            return Some(format!(
-                "The defense did harm: without it, the attacked runs end higher by {harm} in the mean."
-            ));
-        }
+    /// Says so if the attack is harmless even without a defense.
+    fn harmless_attack(&self, case: &Case) -> Option<String> {
+        let undefended = self.undefended.as_ref()?;
         // No run lacks the defense against those that break the protocol.
         let lies = case.liars.values().all(|attack| attack.fault().kind.is_value());
         (lies && undefended.grade == Grade::Holds && self.grade == Grade::Holds).then(|| {
+            format!("But {} is harmless even without a defense, so it is no test.", case.name)
+        })
+    }
+
+    /// Says so if the attacked runs end clearly higher without a defense.
+    fn harmful_defense(&self, design: &Design) -> Option<String> {
+        let undefended = self.undefended.as_ref().filter(|it| it.end == End::Finished)?;
+        let mean = |run| Some(self.scores.iter().find(|scores| scores.run == run)?.mean);
+        let harm = mean(Kind::Undefended)? - mean(Kind::Attacked)?;
+        (harm > HARM_SHARE * undefended.limit?).then(|| {
+            let harm = design.criterion.scale.cost(harm);
             format!(
-                "But {} is harmless even without a defense, so it has not tested that.",
-                case.name
+                "The defense did harm: without it, the attacked runs end higher by {harm} in the mean."
             )
         })
     }

@@ -135,7 +135,7 @@ impl Runner {
         let mut plan = LocalPlan::new(&args, &self.topology, founders)?;
         let manifest = &mut plan.prepared.manifest;
         manifest.lab = true;
-        manifest.subspace.overrides.is_unclipped = !is_defended;
+        manifest.subspace.overrides.is_unclipped = !is_defended && manifest.sparse.is_none();
         if is_defended && self.own_rule(variant).is_some() {
             share_all_directions(manifest)?;
         }
@@ -152,7 +152,8 @@ impl Runner {
             self.plan(PlanKey { variant, seed, is_defended: kind != Kind::Undefended })?;
         plan.liars.clone_from(&trial.liars);
         plan.abstaining.clone_from(&trial.abstaining);
-        plan.prepared.manifest.subspace.overrides.trusts_all = kind == Kind::Silent;
+        let manifest = &mut plan.prepared.manifest;
+        manifest.subspace.overrides.trusts_all = kind == Kind::Silent && manifest.sparse.is_none();
         let functions = self.give_functions(&mut plan, trial);
         let failure = || {
             let of_model = || plan.prepared.task.learner.failure();
