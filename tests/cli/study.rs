@@ -103,7 +103,6 @@ fn flags_that_a_study_cannot_have_are_refused_before_it_writes() {
         ("--rules own.py --method subspace", "needs --method spsa"),
         ("--crash 1:20 --real", "need the simulator"),
         ("--split 8:20-40", "all 8 nodes"),
-        ("-- python train.py", "with --program"),
         ("--nodes 1", "two nodes"),
         ("--max-cost nan", "--max-cost"),
         ("--dirichlet 0", "Dirichlet"),
@@ -112,6 +111,8 @@ fn flags_that_a_study_cannot_have_are_refused_before_it_writes() {
         let said = home.run(&format!("{QUICK} {flags}"), 2).stderr;
         assert!(said.lines().last().unwrap().contains(says), "{flags}: {said}");
     }
+    let said = home.run("study -- python train.py", 2).stderr;
+    assert!(said.contains("with --program"), "{said}");
     assert!(!home.path("study").exists());
 }
 

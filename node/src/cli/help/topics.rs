@@ -48,7 +48,7 @@ const TRAINING: &[Topic] = &[
             "--nodes 7 --family complete --check",
             "--program 'python spirals.py' --faulty 2:min_max.py --rules nna,trimmed_mean.py",
         ],
-        usual: "topology faulty data program rules rounds seeds out check real",
+        usual: "topology faulty data program rules rounds seeds out check",
     },
     Topic {
         name: "share",
