@@ -68,6 +68,8 @@ pub struct Backlog {
     pub unsent_max: u64,
     /// Those by which its claims are ahead of the run.
     pub lead: u64,
+    /// Those that the others had not seen when they computed the update that it merges now. It is zero unless all of them are far behind.
+    pub unseen: u64,
     /// The most that the run takes from it in this round.
     pub taken_max: u16,
 }
@@ -75,7 +77,7 @@ pub struct Backlog {
 impl Backlog {
     /// That of a member which never gets ahead of the run.
     pub const NONE: Backlog =
-        Backlog { steps: 0, unsent: 0, unsent_max: 0, lead: 0, taken_max: u16::MAX };
+        Backlog { steps: 0, unsent: 0, unsent_max: 0, lead: 0, unseen: 0, taken_max: u16::MAX };
 
     /// The steps that a record can carry. It has a fragment's steps of a whole pass over the model.
     pub fn carried_max(&self, plan: &Plan) -> u64 {

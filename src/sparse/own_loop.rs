@@ -229,8 +229,10 @@ impl OwnLoop {
 
     /// The part of the others' updates that a loop declines because it is ahead of the run: they are those of an older model. If it is
     /// far ahead, they also have a higher learning rate. Then it takes only as much of their noise as its remaining steps can anneal.
-    fn declined(&self, Job { backlog, plan, .. }: &Job) -> f32 {
-        let lead = (backlog.steps + backlog.lead).saturating_sub(plan.ahead.into()) as f64;
+    fn declined(&self, Job { backlog, plan, is_alone, .. }: &Job) -> f32 {
+        let unseen = if *is_alone { 0 } else { backlog.unseen };
+        let lead = unseen.max(backlog.steps + backlog.lead);
+        let lead = lead.saturating_sub(plan.ahead.into()) as f64;
         let (done, left) =
             (plan.first_step as f64, self.steps_left.map_or(f64::INFINITY, f64::from));
         let is_far = lead > (1.0 - BEHIND) * (done + left);

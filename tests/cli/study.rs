@@ -184,11 +184,11 @@ fn an_own_attack_sets_the_liars_numbers_and_its_mistakes_get_a_sentence() {
     answer(&home, "--nodes 4 --faulty 1:min_max.py --seeds 1 --real", 0);
 }
 
-/// An attack that fails unless it is called once for each liar and round, with all columns.
+/// An attack that fails unless it is called once for each liar and round, with a column for each of 14 parameters.
 const STRICT: &str = "calls = set()
 def attack(honest, round, **more):
     assert (more['liar'], round) not in calls and more['liars'] == 2
-    assert honest.shape == (5, len(more['columns'])) and honest.shape[1] >= COLUMNS
+    assert honest.shape == (5, len(more['columns'])) and honest.shape[1] >= 14
     assert more['same'].all() == (IS_SPARSE and any(liar == more['liar'] for liar, _ in calls))
     calls.add((more['liar'], round))
     return more['rng'].normal(size=honest.shape[1])";
@@ -197,10 +197,9 @@ def attack(honest, round, **more):
 #[ignore = "tools: needs Python with NumPy"]
 fn an_attack_is_called_once_for_each_liar_and_round() {
     let home = Home::new();
-    for (method, columns) in [("spsa", "24"), ("subspace --gradient probe", "24"), ("sparse", "4")]
-    {
+    for method in ["spsa", "subspace --gradient probe", "sparse"] {
         let is_sparse = if method == "sparse" { "True" } else { "False" };
-        let source = STRICT.replace("COLUMNS", columns).replace("IS_SPARSE", is_sparse);
+        let source = STRICT.replace("IS_SPARSE", is_sparse);
         fs::write(home.path("own.py"), source).unwrap();
         answer(&home, &format!("--nodes 7 --faulty 2:own.py --seeds 1 --method {method}"), 0);
     }

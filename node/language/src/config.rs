@@ -546,6 +546,11 @@ mod tests {
             ),
             (r#"{"model_type": "modernbert", "mlp_bias": true}"#, "mlp_bias is true"),
             (
+                r#"{"model_type": "llama", "vocab_size": 9, "hidden_size": 8, "intermediate_size": 8, "num_hidden_layers": 1,
+                "num_attention_heads": 2, "max_position_embeddings": 16, "is_causal": false}"#,
+                "is_causal",
+            ),
+            (
                 r#"{"model_type": "modernbert", "hidden_size": 8, "num_attention_heads": 2, "num_hidden_layers": 3,
                 "layer_types": ["full_attention"]}"#,
                 "layer_types lists 1 of 3",

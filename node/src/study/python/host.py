@@ -142,4 +142,5 @@ except Mistake as mistake:
     answer("error", str(mistake))
 except BaseException as error:
     lines = [frame.lineno for frame in traceback.extract_tb(error.__traceback__) if frame.filename == path]
-    answer("error", f"has raised {type(error).__name__}{f' in line {lines[-1]}' if lines else ''}: {error!s:.300}")
+    place = f" in line {lines[-1]}" if lines else ""
+    answer("error", f"has raised {type(error).__name__}{place}: {error!s:.300}".removesuffix(": "))

@@ -15,6 +15,10 @@ use crate::sparse::plan::Plan;
 /// A script counts as having taken at least this part of the run's steps. Shorter records would look like an accident.
 const TAKEN_MIN: f64 = 0.1;
 
+/// After a burst of steps, the others' updates are those of an older model for this number of passes over the model: one carries the
+/// burst, one was computed meanwhile, and one has their old momentum.
+const STALE_PASSES: u8 = 3;
+
 /// A member's steps that the run does not know of yet.
 #[derive(Default)]
 pub(super) struct Overlap {
@@ -30,6 +34,28 @@ pub(super) struct Overlap {
     is_done: bool,
     /// When the last cut was reported.
     cut_at: Option<Time>,
+    /// Its last cut with far more steps than usual, as after a standstill.
+    burst: Burst,
+}
+
+#[derive(Default)]
+struct Burst {
+    steps: u64,
+    /// The rounds whose updates it still makes stale.
+    rounds_left: u8,
+}
+
+/// Whether these are far more steps than a script takes between two cuts while the run goes on.
+fn is_burst(steps: u64, plan: &Plan) -> bool {
+    steps > 2 * u64::from(plan.ahead.max(plan.steps))
+}
+
+/// Whether all other scripts are far behind this one, so that their learning rates may be much higher.
+fn leads_all(agreed: Agreed<'_>, me: Origin) -> bool {
+    let done = |origin: Origin| agreed.member(origin).progress.map_or(0, |own| own.done);
+    let members = agreed.state.roster().ids().map(|(origin, _)| origin);
+    let mut others = members.filter(|origin| *origin != me);
+    others.all(|other| f64::from(done(other)) < BEHIND * BEHIND * f64::from(done(me)))
 }
 
 impl Overlap {
@@ -81,7 +107,14 @@ impl Overlap {
     }
 
     /// The steps that the run lacks before a round. It has not followed a script that leads, so it will take little more than in the last round.
-    pub(super) fn backlog_before(&self, agreed: Agreed<'_>, me: Origin, plan: &Plan) -> Backlog {
+    /// The script may have taken `uncut` steps since its last cut.
+    pub(super) fn backlog_before(
+        &self,
+        agreed: Agreed<'_>,
+        me: Origin,
+        plan: &Plan,
+        uncut: u64,
+    ) -> Backlog {
         let (lead, most) =
             (agreed.member(me).lag.min(0).unsigned_abs().into(), agreed.claim_max(plan));
         let ends = Vec::from_iter(
@@ -103,7 +136,16 @@ impl Overlap {
         };
         let [unsent, unsent_max] =
             [plan.fragment, Fragment::WHOLE].map(|fragment| self.unsent_in(fragment));
-        Backlog { steps: self.uncounted, unsent, unsent_max, lead, taken_max }
+        let burst = if self.burst.rounds_left > 0 { self.burst.steps } else { 0 };
+        let unseen = burst.max(uncut);
+        let unseen = if is_burst(unseen, plan) && leads_all(agreed, me) { unseen } else { 0 };
+        Backlog { steps: self.uncounted, unsent, unsent_max, lead, unseen, taken_max }
+    }
+
+    /// The steps that a script has taken since its last cut, if it has not paused.
+    pub(super) fn uncut_steps(&self, step_s: Option<f64>, now: Time) -> u64 {
+        let Some((cut_at, step_s)) = self.cut_at.zip(step_s) else { return 0 };
+        (now.since(cut_at).as_secs_f64() / step_s).min(u16::MAX.into()) as u64
     }
 
     fn unsent_in(&self, fragment: Fragment) -> u64 {
@@ -124,6 +166,11 @@ impl Overlap {
         }
         if steps > 0 || !job.resends {
             self.only_sends = steps == 0;
+        }
+        self.burst.rounds_left = self.burst.rounds_left.saturating_sub(1);
+        if is_burst(steps.into(), &job.plan) {
+            let rounds_left = STALE_PASSES * job.plan.fragment.count();
+            self.burst = Burst { steps: steps.into(), rounds_left };
         }
         self.uncounted += u64::from(steps);
         self.unsent.iter_mut().for_each(|unsent| *unsent += u64::from(steps));

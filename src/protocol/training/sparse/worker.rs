@@ -233,7 +233,7 @@ impl Worker {
             self.report(node, None, round_s, now);
             return Ok(true);
         };
-        let job = self.job(node, settings, origin, round_s, steps_left);
+        let job = self.job(node, settings, origin, round_s, steps_left, now);
         self.overlap.go_on();
         self.patience.end();
         let own = Job { rated: Vec::new(), ..job.clone() };
@@ -258,6 +258,7 @@ impl Worker {
         me: Origin,
         round_s: f64,
         steps_left: u64,
+        now: Time,
     ) -> Job {
         let (manifest, height, round) = (&run.rules.manifest, settings.height, settings.sparse());
         let agreed = Agreed::new(manifest, deciding.state());
@@ -339,7 +340,8 @@ impl Worker {
         Job {
             resends,
             backlog: if overlaps_script {
-                self.overlap.backlog_before(agreed, me, &round.plan)
+                let uncut = self.overlap.uncut_steps(self.pace.step_s, now);
+                self.overlap.backlog_before(agreed, me, &round.plan, uncut)
             } else {
                 Backlog::NONE
             },
