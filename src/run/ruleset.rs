@@ -81,6 +81,8 @@ pub struct SparseRuleset {
     pub stored_verdicts: bool,
     /// Scripts state how far their loss has fallen, and a hash of their seeds.
     pub stated_gains: bool,
+    /// A script that leads the run is not named if its record opposes those of slower scripts.
+    pub excused_leads: bool,
 }
 
 impl Ruleset {
@@ -114,6 +116,6 @@ impl Ruleset {
             awaited_probes: true,
             noise_tolerance: true,
         },
-        sparse: SparseRuleset { stored_verdicts: true, stated_gains: true },
+        sparse: SparseRuleset { stored_verdicts: true, stated_gains: true, excused_leads: true },
     };
 }

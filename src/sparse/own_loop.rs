@@ -586,9 +586,17 @@ mod tests {
             (60, Some(0), 90),
         ] {
             own.steps_left = left;
-            let job =
-                Job { plan, backlog: Backlog { steps: lead, ..Backlog::NONE }, ..job.clone() };
-            assert_eq!((100.0 * own.declined(&job)).round() as u8, percent, "{lead} {left:?}");
+            for backlog in [
+                Backlog { steps: lead, ..Backlog::NONE },
+                Backlog { unseen: lead, ..Backlog::NONE },
+            ] {
+                let job = Job { plan, backlog, ..job.clone() };
+                assert_eq!(
+                    (100.0 * own.declined(&job)).round() as u8,
+                    percent,
+                    "{backlog:?} {left:?}"
+                );
+            }
         }
     }
 }

@@ -20,8 +20,12 @@ use crate::run::manifest::{
 };
 use crate::run::ruleset::{Ruleset, SparseRuleset, SubspaceRuleset};
 
-const RELEASE_0_6: Ruleset =
-    Ruleset { target_ranges: false, untrained_model_needs_lead: false, ..Ruleset::PRESENT };
+const RELEASE_0_6: Ruleset = Ruleset {
+    target_ranges: false,
+    untrained_model_needs_lead: false,
+    sparse: SparseRuleset { excused_leads: false, ..Ruleset::PRESENT.sparse },
+    ..Ruleset::PRESENT
+};
 
 const RELEASE_0_5: Ruleset = Ruleset { common_validation: false, ..RELEASE_0_6 };
 
@@ -31,7 +35,7 @@ const RELEASE_0_4: Ruleset = Ruleset {
     stages: false,
     steps_as_taken: false,
     subspace: SubspaceRuleset { noise_tolerance: false, ..RELEASE_0_5.subspace },
-    sparse: SparseRuleset { stored_verdicts: false, stated_gains: false },
+    sparse: SparseRuleset { stored_verdicts: false, stated_gains: false, ..RELEASE_0_5.sparse },
     ..RELEASE_0_5
 };
 

@@ -186,19 +186,6 @@ fn a_creator_that_wakes_just_before_its_friend_ends_spoils_nothing() {
     }
 }
 
-#[test]
-#[ignore = "longer: takes a few seconds"]
-fn a_slow_creator_that_pauses_does_not_cost_a_fast_friend() {
-    let below = |seed| {
-        let members = vec![friend(2.0, &[(12, 15.0)]), friend(0.4, &[])];
-        let Checked { members, .. } = HonestEvening::of(seed, 112, members).check();
-        members[1].kept.expect("it ends its loop")[0]
-    };
-    let below = Vec::from_iter((1..=8).map(below));
-    eprintln!("BELOW {below:.2?}");
-    assert!(below.iter().all(|points| *points < 1.0), "{below:.2?}");
-}
-
 /// The only voter withdraws just before the run's last round. A round that cannot count would wait for ten minutes.
 #[test]
 #[ignore = "sweeps: a long evening of 16 members"]

@@ -79,6 +79,8 @@ pub struct Claim {
     pub gain: u8,
     /// Whether its script is so far behind the run, or ahead of it, that it trains another model.
     pub is_off_schedule: bool,
+    /// Whether it is that far ahead. Its record then takes back what it has declined of the slower scripts' updates.
+    pub leads: bool,
 }
 
 /// What the judge remembers of a member.
@@ -191,7 +193,7 @@ fn weigh(round: &Round<'_>, references: References, memory: &mut [Memory]) -> Ve
         return void([a, b].into_iter(), |_| Some(Finding::Disagrees));
     }
     let steps = sizes.weigh(&mut members);
-    // A script that leads sends little of its residual, and that has what it has declined of the others. This is no fault.
+    // The residual of a script that leads has what it has declined of the others. Such a record has no weight, but it is no fault.
     for own in members.iter_mut().filter(|own| sizes.is_excused(own.origin)) {
         own.finding.take_if(|finding| matches!(finding, Finding::Distrusted | Finding::Disagrees));
     }

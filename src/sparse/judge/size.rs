@@ -3,7 +3,7 @@
 //! Noise grows with the root of the steps, and progress with their number. So a fast member earns an *allowance* for progress. A record that is many times
 //! as long as noise would be is an *accident*, such as a wrong learning rate, and is left out.
 
-use super::{Memory, Round, Ruling, STRIKES_MAX, nth_largest};
+use super::{Claim, Memory, Round, Ruling, STRIKES_MAX, nth_largest};
 use crate::aggregation::quorum::References;
 use crate::base::id::Origin;
 use crate::sparse::finding::Finding;
@@ -37,11 +37,12 @@ impl Sizes<'_> {
             && (was_short || self.peak(origin) < least)
     }
 
-    /// Whether a script that is far from the run's step has sent too little to be named for it.
+    /// Whether a script leads the run, or is far behind it and has sent too little to be named for it.
     pub(super) fn is_excused(&self, origin: Origin) -> bool {
         let round = self.round;
         let longest = nth_largest(self.references.origins.iter().map(|by| round.norm(*by)), 0);
-        round.claim(origin).is_off_schedule && round.norm(origin) < round.fit.whole_norm * longest
+        let Claim { is_off_schedule, leads, .. } = *round.claim(origin);
+        leads || (is_off_schedule && round.norm(origin) < round.fit.whole_norm * longest)
     }
 
     /// Whether a member's buffers are far from those of at least half of the references.

@@ -20,6 +20,7 @@ struct Member {
     rating: Option<f64>,
     gain: u8,
     is_off_schedule: bool,
+    leads: bool,
 }
 
 const USUAL: Member = Member {
@@ -31,6 +32,7 @@ const USUAL: Member = Member {
     rating: None,
     gain: 0,
     is_off_schedule: false,
+    leads: false,
 };
 const AWAY: Member = Member { steps: 0, norm: None, ..USUAL };
 const FAILS: Member = Member { norm: None, ..USUAL };
@@ -67,6 +69,7 @@ fn verdict(members: &[Member], voters: usize, memory: &mut [Memory]) -> Verdict 
             rated_at: Some(at),
             gain: own.gain,
             is_off_schedule: own.is_off_schedule,
+            leads: own.leads,
         }
     };
     let mut origins = Vec::from_iter((0..members.len() as u16).map(Origin));
@@ -249,10 +252,16 @@ fn beside_more_empty_records_than_liars_nothing_counts_and_only_these_are_named(
 }
 
 #[test]
-fn a_short_record_of_a_script_that_leads_has_neither_weight_nor_finding() {
-    let leads = Member { norm: Some(0.2), is_off_schedule: true, ..OPPOSES };
-    let verdict = after(&[&[USUAL, USUAL, USUAL, leads]]);
-    assert_eq!((weight(&verdict, 3).1, findings(&verdict)), (0, vec![]));
+fn an_opposed_script_has_no_weight_and_is_not_named_if_it_leads_or_sends_little() {
+    let behind = Member { is_off_schedule: true, ..OPPOSES };
+    for (member, expected) in [
+        (Member { leads: true, ..behind }, vec![]),
+        (Member { norm: Some(0.2), ..behind }, vec![]),
+        (behind, vec![(3, Distrusted)]),
+    ] {
+        let verdict = after(&[&[USUAL, USUAL, USUAL, member]]);
+        assert_eq!((weight(&verdict, 3).1, findings(&verdict)), (0, expected));
+    }
 }
 
 #[test]
@@ -293,6 +302,7 @@ fn liar() -> impl Strategy<Value = Member> + Clone {
             along,
             rating: Some(rating),
             is_off_schedule,
+            leads: is_off_schedule && steps % 2 == 0,
             ..sized(if digits < -10 { 0.0 } else { 10_f64.powi(digits) }, steps)
         },
     )

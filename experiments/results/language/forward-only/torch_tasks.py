@@ -1,4 +1,4 @@
-"""The tasks of `tasks.py` in PyTorch, with the tokens and losses that rumormill has."""
+"""The tasks of `tasks.py` in PyTorch, with the prompts that rumormill has."""
 
 import csv
 import json

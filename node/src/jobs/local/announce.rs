@@ -3,6 +3,8 @@
 use anyhow::Result;
 use rumormill::subspace::projected_gradient::Gradient;
 
+use rumormill::model::objective::ModelSpec;
+
 use super::links;
 use super::plan::LocalPlan;
 use crate::console::{model_name, refuse_if, span};
@@ -117,15 +119,20 @@ pub(super) fn announce(plan: &LocalPlan) {
         None if seconds < 30.0 || links::is_impaired(topology) => String::new(),
         None => format!("takes about {} and ", span(seconds)),
     };
-    let (sent, per_hour) = match seconds > 3600.0 {
-        true => (sent * 3600.0 / seconds, " per hour"),
-        false => (sent, ""),
+    // The rounds of a frozen model become quick once its hidden states are cached, so their number is not known yet.
+    let has_open_rounds =
+        manifest.spsa.is_some() && matches!(prepared.spec, ModelSpec::Language(_));
+    let sent = if has_open_rounds {
+        format!("{:.1} kB per round", per_round / 1e3)
+    } else if seconds > 3600.0 {
+        format!("{:.1} MB per hour", sent * 3600.0 / seconds / 1e6)
+    } else {
+        format!("{:.1} MB", sent / 1e6)
     };
     say!(
-        "this {time}needs about {} MB of memory; each node sends {} {:.1} MB{per_hour}",
+        "this {time}needs about {} MB of memory; each node sends {} {sent}",
         prepared.memory(nodes) / 1_000_000,
         if manifest.sparse.is_some() { "at most about" } else { "about" },
-        sent / 1e6
     );
     let timeout_s = args.timeout_s(seconds);
     if seconds > timeout_s {

@@ -133,6 +133,7 @@ impl Decided<'_> {
             rated_at: self.rated_place(origin),
             gain: self.commitment(origin).map_or(0, |own| own.gain),
             is_off_schedule: self.is_off_schedule(origin),
+            leads: self.agreed.manifest.ruleset().sparse.excused_leads && self.leads(origin),
         }
     }
 

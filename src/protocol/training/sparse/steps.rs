@@ -164,12 +164,25 @@ impl Decided<'_> {
 
     /// Whether a member's script is so far behind the run, or ahead of it, that it trains another model.
     pub(super) fn is_off_schedule(&self, origin: Origin) -> bool {
+        self.schedule_lag(origin).abs() > self.usual_lag_max()
+    }
+
+    /// Whether it is that far ahead.
+    pub(super) fn leads(&self, origin: Origin) -> bool {
+        -self.schedule_lag(origin) > self.usual_lag_max()
+    }
+
+    fn usual_lag_max(&self) -> f64 {
+        (1.0 - BEHIND) * self.agreed.steps_done() as f64 + f64::from(SLICES)
+    }
+
+    /// The steps by which the schedule of a member's script is behind the run.
+    fn schedule_lag(&self, origin: Origin) -> f64 {
         let step = self.agreed.steps_done() as f64;
         // A script that begins anew has its old steps in its lag.
         let stated =
             self.agreed.member(origin).progress.filter(|own| own.phase == 0 && own.done > 0);
-        let lag = stated.map_or(self.lag(origin).into(), |own| step - f64::from(own.done));
-        lag.abs() > (1.0 - BEHIND) * step + f64::from(SLICES)
+        stated.map_or(self.lag(origin).into(), |own| step - f64::from(own.done))
     }
 }
 
