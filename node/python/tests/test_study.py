@@ -33,6 +33,7 @@ def test_functions_are_attacks_and_rules_and_a_seed_repeats_the_study():
     assert found.grade == found.verdicts[1]["grade"] == "fails" and found.finished
     assert {run["attack"] for run in found.runs} == {"", "opposite.py"}
     assert not plane.model["weights"].any()
+    assert f"<td>{scores['lambda.py']:.4f}<" in Path("study/report.html").read_text()
     assert study(plane, out="again", **flags).runs == found.runs
     assert Path("again/command.txt").read_text().startswith("# A script has called rumormill.study")
 

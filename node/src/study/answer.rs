@@ -119,9 +119,8 @@ impl Scores {
 
     /// Its mean, its worst and its best score, and how often honest nodes were left out, for a table.
     pub(super) fn cells(&self, design: &Design) -> [String; 4] {
-        let measure = design.criterion.scale.measure;
-        let [mean, worst, best] = [self.mean, self.min, self.max]
-            .map(|score| if score < -1e6 { "diverged".into() } else { measure.short(score) });
+        let scale = &design.criterion.scale;
+        let [mean, worst, best] = [self.mean, self.min, self.max].map(|score| scale.cell(score));
         let left_out = match self.honest_left_out.map(|share| 100.0 * share) {
             None => "not known".into(),
             Some(0.0) => "never".into(),
@@ -284,7 +283,7 @@ impl Answer {
         if let Some(case) = &self.main
             && !self.scores.is_empty()
         {
-            let title = format!("held-out {}", design.criterion.scale.measure.name());
+            let title = format!("held-out {}", design.criterion.scale.name());
             writeln!(text, "--faulty {}", briefly(&design.topology, &case.liars))?;
             writeln!(text, "{title:22} {:>8} {:>8} {:>8}   {LEFT_OUT}", "mean", "worst", "best")?;
             for scores in &self.scores {

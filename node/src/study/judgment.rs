@@ -59,7 +59,7 @@ impl Criterion {
              attack costs at most {} % of what the clean runs have learned. The cost is the held-out {} that is lost against \
              the run in which the liars abstain, or against the clean run if the other one is better, stalls, or learns less than half as much.",
             self.max_cost,
-            self.scale.measure.name()
+            self.scale.name()
         )
     }
 

@@ -111,7 +111,7 @@ fn main_case(
         ingredients = escape(&answer.ingredients),
         graph = plots.keep("graph", "svg", svg_with_faults(&design.topology, &faulty)),
         curves = plots.keep("curves", "svg", figures::curves(&series, measure)?),
-        measure = measure.name(),
+        measure = design.criterion.scale.name(),
     ))
 }
 

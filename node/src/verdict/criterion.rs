@@ -55,6 +55,20 @@ impl Scale {
         Scale { measure, floor: base.accuracy.max(constant), learned_min, rows: base.count }
     }
 
+    /// What the scores are.
+    pub(crate) fn name(&self) -> &'static str {
+        if self.measure == Measure::Loss { "negative loss" } else { self.measure.name() }
+    }
+
+    /// A score for a table.
+    pub(crate) fn cell(&self, score: f64) -> String {
+        match self.measure {
+            _ if score < -1e6 => "diverged".into(),
+            Measure::Loss => Measure::Score.short(score),
+            measure => measure.short(score),
+        }
+    }
+
     pub(crate) fn learned(&self, score: f64) -> f64 {
         score - self.floor
     }

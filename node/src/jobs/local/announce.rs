@@ -1,9 +1,8 @@
 //! What `local` says about a run before it starts.
 
 use anyhow::Result;
-use rumormill::subspace::projected_gradient::Gradient;
-
 use rumormill::model::objective::ModelSpec;
+use rumormill::subspace::projected_gradient::Gradient;
 
 use super::links;
 use super::plan::LocalPlan;
