@@ -11,6 +11,7 @@ sys.path[:] = [folder for folder in sys.path if folder]
 
 import importlib.util
 import inspect
+import io
 import json
 import os
 import random
@@ -131,7 +132,7 @@ def answer(kind: str, text: str) -> None:
 name, path, seed = sys.argv[1], sys.argv[2], int(sys.argv[3])
 sys.argv = [path]
 # What the function prints or reads must not disturb the lines.
-questions, answers = os.fdopen(os.dup(0), "rb", 1 << 20), os.fdopen(os.dup(1), "wb")
+questions, answers = io.BufferedReader(io.FileIO(os.dup(0)), 1 << 20), os.fdopen(os.dup(1), "wb")
 os.dup2(os.open(os.devnull, os.O_RDONLY), 0)
 os.dup2(2, 1)
 # Nothing is said before the first question has come.
