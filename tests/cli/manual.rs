@@ -178,7 +178,10 @@ fn the_readmes_study_finds_that_the_defense_holds() {
 #[ignore = "processes: downloads a model, and takes long"]
 fn the_readmes_language_model_learns_from_forward_passes() {
     let home = Home::empty();
-    let printed = run_all(&home, &commands_under("A language model from forward passes"));
+    let mut lines = commands_under("A language model from forward passes");
+    // The tests' build is slower than a user's, and would plan for more time than a test waits.
+    *lines.last_mut().unwrap() += " --seconds 70";
+    let printed = run_all(&home, &lines);
     assert!(
         printed.contains("linear probing") && printed.contains("IDENTICAL: all 3"),
         "{printed}"

@@ -112,7 +112,8 @@ impl Uv<'_> {
         for source in &packages.sources {
             if source == REQUIREMENTS {
                 let file = copies.of(&self.place.folder.join(source), 0)?;
-                wanted.extend(["--requirements".into(), utf8(&file)?]);
+                let name = file.strip_prefix(&self.place.folder).unwrap_or(&file);
+                wanted.extend(["--requirements".into(), utf8(name)?]);
             } else if !packages.is_locked_by_uv() {
                 wanted.extend(["--requirements".into(), source.clone()]);
             }

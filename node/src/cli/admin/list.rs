@@ -12,9 +12,8 @@ use crate::storage::running;
 
 /// Runs `rumormill list`.
 pub(crate) fn run() -> Result<u8> {
-    let waiting = waiting_commands(&home()?);
-    let mut nodes = running::nodes(&home()?);
-    nodes.retain(|(_, process)| waiting.iter().all(|command| command.process != *process));
+    let mut waiting = waiting_commands(&home()?);
+    let nodes = running::nodes(&home()?);
     if nodes.is_empty() && waiting.is_empty() {
         say!("no node runs; `rumormill start` runs one in the background");
     }
@@ -30,8 +29,11 @@ pub(crate) fn run() -> Result<u8> {
                 format!("{} on {}, {state}", model_name(&view.model), view.data.escape_debug())
             }
             Ok(Answer::Refused { reason }) => reason,
+            _ if waiting.iter().any(|command| command.process == process) => continue,
             _ => "does not answer".into(),
         };
+        // A command's note of its wait outlasts the start of its node for a moment.
+        waiting.retain(|command| command.process != process);
         print(&format!("{}  process {process}  {state}\n", directory.display()))?;
     }
     for WaitingCommand { directory, process, wait } in waiting {
