@@ -120,7 +120,7 @@ def trained(creator, friend, line, **more):
 @pytest.mark.parametrize("lock", ["uv.lock", "poetry.lock", None])
 def test_a_friend_gets_the_locked_versions(anna, person, lock):
     offline = wheels(Path("wheels").absolute())
-    script = OWN_LOOP + "if 'ben' in os.getcwd(): print('kit', __import__('kit').VERSION)"
+    script = OWN_LOOP + "if 'ben' in os.getcwd(): print('kit ' + __import__('kit').VERSION)"
     anna.write(**{"train.py": script, "pyproject.toml": PROJECT.format("kit<2")})
     if lock == "uv.lock":
         subprocess.run(["uv", "lock", "-q"], cwd=anna.folder, env=anna.variables | offline, check=True)
@@ -148,7 +148,7 @@ def test_a_locked_package_comes_only_from_its_index_and_with_its_hash(anna, pers
     index = (
         f'[tool.uv.sources]\nkit = {{ index = "lab" }}\n[[tool.uv.index]]\nname = "lab"\nurl = "{lab.parent.as_uri()}"'
     )
-    script = OWN_LOOP + "if 'ben' in os.getcwd(): print('kit', __import__('kit').VERSION)"
+    script = OWN_LOOP + "if 'ben' in os.getcwd(): print('kit ' + __import__('kit').VERSION)"
     anna.write(**{"train.py": script, "pyproject.toml": PROJECT.format("kit") + index})
     subprocess.run(["uv", "lock", "-q", "--offline"], cwd=anna.folder, env=anna.variables, check=True)
     commit(anna)
@@ -197,7 +197,8 @@ def test_a_lock_of_poetry_binds_packages_to_their_commits_and_indexes(anna, pers
         source = {{ type = "git", url = "{tool.folder.as_uri()}", resolved_reference = "{locked}" }}
     """
     project = PROJECT.format(f'kit", "torch==2.4+cu126", "tool @ git+{tool.folder.as_uri()}')
-    script = OWN_LOOP + "if 'ben' in os.getcwd(): print('has', __import__('kit').VERSION, __import__('tool').STATE)"
+    # The parts of a `print` would be written one by one, and the node's lines could come between them.
+    script = OWN_LOOP + "if 'ben' in os.getcwd(): import kit, tool; print(f'has {kit.VERSION} {tool.STATE}')"
     commit(anna.write(**{"train.py": script, "pyproject.toml": project, "poetry.lock": lock}))
     assert "has 1.0 locked" in trained(anna, person("ben"), "-- python train.py", **offline)
 
