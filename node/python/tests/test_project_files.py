@@ -120,7 +120,7 @@ def trained(creator, friend, line, **more):
 @pytest.mark.parametrize("lock", ["uv.lock", "poetry.lock", None])
 def test_a_friend_gets_the_locked_versions(anna, person, lock):
     offline = wheels(Path("wheels").absolute())
-    script = OWN_LOOP + "if 'ben' in os.getcwd(): print('kit ' + __import__('kit').VERSION)"
+    script = OWN_LOOP + "if 'ben' in os.getcwd(): import kit; print(f'kit {kit.VERSION}')"
     anna.write(**{"train.py": script, "pyproject.toml": PROJECT.format("kit<2")})
     if lock == "uv.lock":
         subprocess.run(["uv", "lock", "-q"], cwd=anna.folder, env=anna.variables | offline, check=True)
@@ -148,7 +148,7 @@ def test_a_locked_package_comes_only_from_its_index_and_with_its_hash(anna, pers
     index = (
         f'[tool.uv.sources]\nkit = {{ index = "lab" }}\n[[tool.uv.index]]\nname = "lab"\nurl = "{lab.parent.as_uri()}"'
     )
-    script = OWN_LOOP + "if 'ben' in os.getcwd(): print('kit ' + __import__('kit').VERSION)"
+    script = OWN_LOOP + "if 'ben' in os.getcwd(): import kit; print(f'kit {kit.VERSION}')"
     anna.write(**{"train.py": script, "pyproject.toml": PROJECT.format("kit") + index})
     subprocess.run(["uv", "lock", "-q", "--offline"], cwd=anna.folder, env=anna.variables, check=True)
     commit(anna)
