@@ -5,6 +5,7 @@
 mod cli;
 mod compatibility;
 mod learning;
+mod library;
 mod models;
 mod network;
 mod support;

@@ -106,6 +106,7 @@ enum LabCommand {
 }
 
 fn main() -> ExitCode {
+    rumormill_node::own_stderr();
     #[cfg(feature = "language")]
     rumormill_language::memory::huge_pages(false);
     match run(Arguments::parse().command) {

@@ -1,5 +1,7 @@
 //! What the program prints, and the errors with exit codes of their own.
 
+use std::sync::atomic::{AtomicBool, Ordering};
+
 use anyhow::{Context, Result};
 use rumormill::data::printable;
 use rumormill::model::objective::language::split_measured;
@@ -10,9 +12,24 @@ macro_rules! say {
     ($($format:tt)*) => { $crate::console::write_stderr(&(format!($($format)*) + "\n")) };
 }
 
+/// Whether this process is one of rumormill's own programs. In any other, stderr is not ours.
+static OWNS_STDERR: AtomicBool = AtomicBool::new(false);
+
+/// Lets messages for people go to stderr. Until this is called, they are events of `tracing`.
+pub fn own_stderr() {
+    OWNS_STDERR.store(true, Ordering::Relaxed);
+}
+
 /// Writes a text to stderr, without its control characters. If stderr is closed, nobody can be told.
 pub(crate) fn write_stderr(text: &str) {
-    let _ = std::io::Write::write_all(&mut std::io::stderr(), printable(text).as_bytes());
+    let text = printable(text);
+    if OWNS_STDERR.load(Ordering::Relaxed) {
+        let _ = std::io::Write::write_all(&mut std::io::stderr(), text.as_bytes());
+    } else if let Some(warning) = text.trim().strip_prefix("warning: ") {
+        tracing::warn!("{warning}");
+    } else {
+        tracing::info!("{}", text.trim());
+    }
 }
 
 /// A mistake on the command line that the parser cannot see. The program ends with exit code 2.

@@ -511,7 +511,7 @@ impl Protocol {
         let state = self.state();
         let voters = state.voters();
         let lacks_it = |(id, certified): (&NodeId, u64)| {
-            let works = |own| voters.is_candidate(own) && !voters.is_resting(own);
+            let works = |origin| voters.is_candidate(origin) && !voters.is_resting(origin);
             certified < self.certified() && state.roster().origin(id).is_some_and(works)
         };
         let is_one_silent = state.stage().is_paused() && self.neighbors.greeted().any(lacks_it);

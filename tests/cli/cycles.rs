@@ -1,4 +1,4 @@
-//! The files of the commands import each other in one direction only.
+//! The files of the commands, the library and the daemon import each other in one direction only.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -50,17 +50,18 @@ fn cycles(sources: &BTreeMap<String, String>) -> Vec<Vec<&str>> {
 }
 
 #[test]
-fn no_file_of_the_commands_is_part_of_an_import_cycle() {
+fn no_file_of_the_commands_the_library_or_the_daemon_is_part_of_an_import_cycle() {
     let crate_root = root().join("node/src");
     let mut modules = BTreeMap::new();
-    for file in
-        ["cli", "study", "jobs", "member"].iter().flat_map(|name| sources(&crate_root.join(name)))
-    {
+    let folders = ["cli", "study", "jobs", "library", "member", "loss", "daemon"];
+    for file in folders.iter().flat_map(|name| sources(&crate_root.join(name))) {
         let path = file.strip_prefix(&crate_root).unwrap().with_extension("");
         let names = path.iter().map(|name| name.to_str().unwrap()).filter(|name| *name != "mod");
         modules.insert(Vec::from_iter(names).join("::"), std::fs::read_to_string(&file).unwrap());
     }
-    assert!(modules.contains_key("cli::train::join"));
+    assert!(
+        modules.contains_key("cli::train::join") && modules.contains_key("daemon::report::api")
+    );
     assert_eq!(cycles(&modules), Vec::<Vec<&str>>::new());
 }
 

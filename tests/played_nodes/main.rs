@@ -57,6 +57,7 @@ fn id(node: usize) -> NodeId {
 }
 
 fn main() -> Result<()> {
+    rumormill_node::own_stderr();
     tracing_subscriber::fmt().with_writer(std::io::stderr).with_ansi(false).without_time().init();
     let words = Vec::from_iter(std::env::args());
     let [_, folder, count, flags @ ..] = &words[..] else {

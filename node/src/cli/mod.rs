@@ -144,6 +144,7 @@ fn parse() -> clap::error::Result<Cli> {
 
 /// Runs the program.
 pub fn main() -> ExitCode {
+    crate::console::own_stderr();
     crate::system::main(run)
 }
 

@@ -110,6 +110,11 @@ impl LanguageArgs {
     /// A usage error if a setting is invalid.
     pub fn spec(&self, inputs: &Inputs, task: Option<LanguageTask>) -> Result<Option<ModelSpec>> {
         if inputs.weights.is_none() {
+            // The parser lets this pass beside a flag that excludes --weights.
+            refuse_if(
+                self.stages.is_some(),
+                "--stages is for language models; name one with --weights",
+            )?;
             return Ok(None);
         }
         refuse_if(

@@ -392,8 +392,8 @@ impl RunArgs {
 }
 
 impl Prepared {
-    /// Replaces the model with one that a user has written in Rust for the same rows, and searches
-    /// its learning rate. Only nodes of this process can train such a run.
+    /// Replaces the model with another one for the same rows, and searches its learning rate. Only
+    /// nodes of this process can train such a run, so it is for tests.
     ///
     /// # Errors
     /// The run has another method than SPSA, or the model's first parameters are not finite.
@@ -407,6 +407,11 @@ impl Prepared {
             Some(size::settings(&self.manifest, size::modelled_row_s(&*objective), fixed));
         self.task = TrainingTask::new(objective, &self.dataset, base);
         self.manifest.base_hash = self.task.hash_of(&self.task.base);
+        self.search_learning_rate()
+    }
+
+    /// Finds the scale of the bytes and the first learning rate, by trials with probes.
+    pub(crate) fn search_learning_rate(&mut self) -> Result<()> {
         let mut trials = range_test(self, Gradient::Probe)?;
         let exponent = trials.scale_exponent(Round(0));
         let step = trials.step();

@@ -45,12 +45,12 @@ pub struct Prepared {
 }
 
 /// The data and the model of a run.
-pub(super) struct Loaded {
-    pub(super) dataset: Arc<Dataset>,
+pub(crate) struct Loaded {
+    pub(crate) dataset: Arc<Dataset>,
     /// What the manifest has of the data.
-    pub(super) data_hash: String,
-    pub(super) spec: ModelSpec,
-    pub(super) task: TrainingTask,
+    pub(crate) data_hash: String,
+    pub(crate) spec: ModelSpec,
+    pub(crate) task: TrainingTask,
 }
 
 /// Seconds of a round with one step, if this many nodes share this machine. Exchanges take as long as short measurements.
@@ -66,7 +66,7 @@ pub fn cores() -> usize {
 
 impl Prepared {
     /// A run of which nothing is measured yet.
-    pub(super) fn new(manifest: Manifest, loaded: Loaded, shards: Shards) -> Prepared {
+    pub(crate) fn new(manifest: Manifest, loaded: Loaded, shards: Shards) -> Prepared {
         let Loaded { dataset, spec, task, .. } = loaded;
         let (measuring_s, evaluation_s, trial_score) = (0.0, None, None);
         Prepared {

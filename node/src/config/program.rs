@@ -114,7 +114,7 @@ pub(super) fn load(file: &RunFile, shards: Shards) -> Result<Loaded> {
 }
 
 /// The base model of a run, from the file that the node names.
-pub(super) fn read_base(RunFile { run, node, .. }: &RunFile) -> Result<State> {
+pub(crate) fn read_base(RunFile { run, node, .. }: &RunFile) -> Result<State> {
     let path = node.inputs.base.as_ref();
     let path = Path::new(path.context("node.base must name the file of the run's base model")?);
     let layout = Layout::new(weights::tensors(path).context("node.base")?);
@@ -165,7 +165,7 @@ fn described(description: Option<&Description>) -> Dataset {
 }
 
 /// Training rows and held-out ones without features: only the program has these.
-pub(super) fn dataset(name: Option<&str>, labels: Vec<u16>, [rows, held_out]: [u32; 2]) -> Dataset {
+pub(crate) fn dataset(name: Option<&str>, labels: Vec<u16>, [rows, held_out]: [u32; 2]) -> Dataset {
     let table = |mut labels: Vec<u16>, rows: u32| {
         labels.resize(rows as usize, 0);
         Table {

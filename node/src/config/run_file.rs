@@ -291,6 +291,11 @@ impl RunFile {
             ),
             _ => self.load_files(spec)?,
         };
+        self.prepared(loaded, shards)
+    }
+
+    /// The run with these data and this model, if its base model is that of the manifest.
+    pub(crate) fn prepared(&self, loaded: Loaded, shards: Shards) -> Result<Prepared> {
         let Loaded { spec, task, .. } = &loaded;
         if self.run.sparse.as_ref().is_some_and(|sparse| {
             sparse.tensors != task.base.layout().sizes()

@@ -51,7 +51,7 @@ impl RunArgs {
         let few = run.spec.has_input_adapters().then(|| slots.min(ADAPTER_PROBES) as u16);
         let settings = size::settings(&run.manifest, row_s, self.probes.or(all).or(few));
         let width = match run.spec.is_users() {
-            true => tried_width(run, settings.rows, self.probe_width)?,
+            true => program_width(run, settings.rows, self.probe_width)?,
             // The node's own models compute with 32 bits.
             false => self.probe_width.unwrap_or_default(),
         };
@@ -96,20 +96,8 @@ pub(super) fn parse_width(text: &str) -> Result<Width, &'static str> {
 }
 
 /// The width that suits a program's loss on this number of `rows`, unless one is `given`.
-fn tried_width(run: &Prepared, rows: u32, given: Option<Width>) -> Result<Width> {
-    let trials = Trials {
-        objective: &**run.task.objective()?,
-        state: &run.task.base,
-        basis: Basis { draws: RunId([0; 32]), ..run.manifest.basis() },
-        slots: run.manifest.subspace.slots_per_round,
-        population: run.task.population,
-        rows,
-    };
-    let width = busy("trying widths of probes", || match given {
-        Some(width) => trials.changes_loss(width).then_some(width),
-        None => trials.width(),
-    });
-    run.works()?;
+fn program_width(run: &Prepared, rows: u32, given: Option<Width>) -> Result<Width> {
+    let width = run.tried_width(rows, given)?;
     if width.is_none() {
         say!(
             "warning: the probes find no slope in your loss, so the run will learn little or nothing; \
@@ -117,6 +105,26 @@ fn tried_width(run: &Prepared, rows: u32, given: Option<Width>) -> Result<Width>
         );
     }
     Ok(width.or(given).unwrap_or_default())
+}
+
+impl Prepared {
+    /// The width at which probes on this number of `rows` find a slope. Only a `given` one is tried.
+    pub(crate) fn tried_width(&self, rows: u32, given: Option<Width>) -> Result<Option<Width>> {
+        let trials = Trials {
+            objective: &**self.task.objective()?,
+            state: &self.task.base,
+            basis: Basis { draws: RunId([0; 32]), ..self.manifest.basis() },
+            slots: self.manifest.subspace.slots_per_round,
+            population: self.task.population,
+            rows,
+        };
+        let width = busy("trying widths of probes", || match given {
+            Some(width) => trials.changes_loss(width).then_some(width),
+            None => trials.width(),
+        });
+        self.works()?;
+        Ok(width)
+    }
 }
 
 /// Says what the members of a run do, if it has the settings of SPSA.

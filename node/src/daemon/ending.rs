@@ -8,13 +8,13 @@ use rumormill::run::script_loss;
 use rumormill_supervisor::{DEADLINES, duration};
 use tracing::warn;
 
-use crate::daemon::Daemon;
 use crate::daemon::compute::trainer::Quality;
 use crate::daemon::error::DaemonError;
 use crate::daemon::peers::address_book::AddressBook;
 use crate::daemon::report::members;
 use crate::daemon::report::summary::NodeSummary;
 use crate::daemon::setup::{Ending, NodeEnd};
+use crate::daemon::state::Daemon;
 use crate::net::IdleNetwork;
 
 /// Maximum time for closing the network.
@@ -104,16 +104,14 @@ impl Daemon {
         let Ok(report) = report.await else {
             return Err(DaemonError::Compute(self.compute.trainer.failure()));
         };
-        let last = self.reports.history.as_ref().and_then(|history| history.points.last());
-        if let Some(train_loss) = last.map(|last| last.train_loss) {
-            self.reports.note_quality(
-                &self.protocol,
-                &mut self.disk,
-                self.life.started.elapsed(),
-                Quality { train_loss, test: report.test.clone(), took: Duration::ZERO },
-            );
+        if let Some(history) = &mut self.reports.history
+            && let Some(train_loss) = history.points.last().map(|last| last.train_loss)
+        {
+            let quality = Quality { train_loss, test: report.test.clone(), took: Duration::ZERO };
+            let age = self.life.started.elapsed();
+            history.note_quality(&self.protocol, &mut self.disk, age, quality);
+            history.draw(&self.protocol);
         }
-        self.reports.draw_history(&self.protocol);
         let refusal = self.refusal();
         let guard =
             self.protocol.state().guard().filter(|_| self.protocol.manifest().has_scripts());

@@ -4,16 +4,17 @@ use std::time::{Duration, Instant};
 
 use libp2p::PeerId;
 use rumormill::base::id::{Height, NodeId};
+use rumormill::model::params::State;
 use rumormill::protocol::message::{Request, Response};
 use rumormill::protocol::{CatchUp, Entry, Input, Offence, Protocol};
 use tracing::{debug, error, info, warn};
 
-use crate::daemon::Daemon;
 use crate::daemon::compute::trainer::Measured;
 use crate::daemon::error::DaemonError;
 use crate::daemon::peers::presence::heir;
 use crate::daemon::peers::{Pending, budget};
 use crate::daemon::report::api::{self, Answer, Call};
+use crate::daemon::state::Daemon;
 use crate::daemon::sync::download::{FetchError, VerifiedCheckpoint};
 use crate::daemon::sync::{Checkpoints, DiskResult, Failed};
 use crate::net::{NetworkEvent, RequestId, ResponseToken};
@@ -310,6 +311,10 @@ impl Daemon {
             Call::Ask(request, reply) => (request, reply),
             Call::Script(order) => return self.order_script(order),
             Call::TimeUp => return self.life.timeout = Some(Duration::ZERO),
+            Call::Weights(reply) => {
+                let send = |state: &State| drop(reply.send(state.to_weights()));
+                return self.compute.trainer.show(Vec::new(), send);
+            }
             // The client may be gone.
             Call::StatusReport(reply) => return drop(reply.send(self.inspect().status_report())),
         };

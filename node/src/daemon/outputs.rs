@@ -6,9 +6,9 @@ use rumormill::base::id::NodeId;
 use rumormill::protocol::{Entry, Event, Input, Output};
 use tracing::warn;
 
-use crate::daemon::Daemon;
 use crate::daemon::error::DaemonError;
 use crate::daemon::peers::Pending;
+use crate::daemon::state::Daemon;
 use crate::daemon::sync::DiskResult;
 use crate::storage::disk::{Full, Parcel};
 use crate::storage::identity::peer_of;

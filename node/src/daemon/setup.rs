@@ -11,6 +11,7 @@ use rumormill::protocol::Config;
 use rumormill::protocol::message::Refusal;
 use rumormill::run::failure::Baseline;
 use rumormill::run::manifest::Manifest;
+use smart_default::SmartDefault;
 use tokio::sync::watch;
 
 use crate::config::cost::Limits;
@@ -22,7 +23,7 @@ use crate::daemon::compute::OnModel;
 use crate::daemon::peers::Peering;
 use crate::daemon::report::history::HistoryFiles;
 use crate::daemon::report::status_report::StatusReport;
-use crate::daemon::report::waiting::ShownWait;
+use crate::daemon::report::wait::ShownWait;
 use crate::daemon::sync::{Checkpoints, Next};
 use crate::net::{IdleNetwork, Network, NetworkConfig};
 use crate::project::Project;
@@ -41,35 +42,76 @@ pub enum NetworkSource {
 
 /// Everything a node starts with.
 pub struct Setup {
-    /// The run.
-    pub manifest: Manifest,
     /// This node's key.
     pub identity: Identity,
     /// The protocol's settings.
     pub config: Config,
-    /// Its network.
-    pub network: NetworkSource,
-    /// The node's neighbors.
-    pub neighbors: Peering,
-    /// What to train on.
+    /// What it trains.
+    pub training: Training,
+    /// Whom it talks to.
+    pub connections: Connections,
+    /// What it keeps on disk.
+    pub storage: Storage,
+    /// When it ends.
+    pub lifetime: Lifetime,
+    /// What it tells its command.
+    pub reporting: Reporting,
+    /// What it may send and write.
+    pub limits: Limits,
+    /// What it needs to misbehave, in runs whose manifest allows it.
+    pub lab: Option<Lab>,
+    /// Its part in the graph of `local`.
+    pub emulation: Emulation,
+}
+
+/// What a node trains.
+pub struct Training {
+    /// The run.
+    pub manifest: Manifest,
+    /// The base model, and what takes its steps.
     pub task: TrainingTask,
-    /// Whether the node leaves the run when its script does. Otherwise it goes on voting and relaying.
-    pub leaves_with_script: bool,
-    /// Whether the node has come to a creator that was there. Then it does not wait for founders while that is away.
-    pub is_guest: bool,
-    /// What its command waits for, for `status` and the page.
-    pub wait: Option<watch::Receiver<Option<ShownWait>>>,
     /// The dataset, for the names of its classes and the unit of its targets.
     pub dataset: Arc<Dataset>,
-    /// What gets the model as soon as the run is finished, or when the node ends before.
-    pub on_model: Option<OnModel>,
     /// What the final model is compared with.
     pub baseline: Option<Baseline>,
     /// How the training rows are distributed. Private shards go by roster position.
     pub shards: Shards,
     /// Labels of the training rows, for the shards.
     pub labels: Arc<Vec<u16>>,
+}
+
+impl From<Prepared> for Training {
+    fn from(prepared: Prepared) -> Training {
+        Training {
+            labels: Arc::new(prepared.labels()),
+            baseline: prepared.manifest.baseline.or(prepared.own_baseline),
+            manifest: prepared.manifest,
+            task: prepared.task,
+            dataset: prepared.dataset,
+            shards: prepared.shards,
+        }
+    }
+}
+
+/// Whom a node talks to.
+pub struct Connections {
+    /// Its network.
+    pub network: NetworkSource,
+    /// Its neighbors.
+    pub neighbors: Peering,
+    /// The node whose ticket it has.
+    pub inviter: Option<NodeId>,
+    /// A new name by which the others see it.
+    pub name: Option<String>,
+}
+
+/// What a node keeps on disk. By default, that is nothing.
+#[derive(SmartDefault)]
+pub struct Storage {
+    /// The data directory, where the node keeps its own addresses and those of others.
+    pub directory: Option<PathBuf>,
     /// The log.
+    #[default(Store::memory())]
     pub store: Store,
     /// The entries that the log had when it was opened.
     pub entries: Vec<Logged>,
@@ -83,81 +125,36 @@ pub struct Setup {
     pub distrust_log: bool,
     /// What marks the data directory as the node's own, and not as a copy.
     pub instance: Option<Note>,
-    /// The node whose ticket this node has.
-    pub inviter: Option<NodeId>,
-    /// Time after which the node stops, even if the run is not certified.
-    pub timeout: Option<Duration>,
-    /// Whether the node serves history after the run is certified, until it is told to stop.
-    pub stay: bool,
-    /// What the node needs to misbehave, in runs whose manifest allows it.
-    pub lab: Option<Lab>,
-    /// Its part in the graph of `local`.
-    pub emulation: Emulation,
-    /// Whether the node measures the model while it trains.
-    pub follows_history: bool,
-    /// Files for these measurements.
-    pub history_files: HistoryFiles,
-    /// About how long the run takes per gradient of a member, if that is known.
-    pub gradient_s: Option<f64>,
-    /// What the node may send and write.
-    pub limits: Limits,
-    /// The data directory, where the node keeps its own addresses and those of others.
-    pub directory: Option<PathBuf>,
     /// File for the list of founders, if this node has the run's key.
     pub start_file: Option<PathBuf>,
-    /// A new name for this node.
-    pub name: Option<String>,
     /// The project that friends may fetch from it.
     pub project: Option<Arc<Project>>,
 }
 
-impl Setup {
-    /// A node of a prepared run that keeps nothing on disk, ends with the run, and behaves.
-    pub fn new(
-        prepared: Prepared,
-        identity: Identity,
-        config: Config,
-        network: NetworkSource,
-        neighbors: Peering,
-    ) -> Setup {
-        let labels = Arc::new(prepared.labels());
-        Setup {
-            baseline: prepared.manifest.baseline.or(prepared.own_baseline),
-            manifest: prepared.manifest,
-            identity,
-            config,
-            network,
-            neighbors,
-            task: prepared.task,
-            leaves_with_script: false,
-            is_guest: false,
-            wait: None,
-            dataset: prepared.dataset,
-            on_model: None,
-            shards: prepared.shards,
-            labels,
-            store: Store::memory(),
-            entries: Vec::new(),
-            going_on_from: Vec::new(),
-            checkpoints: None,
-            retain_heights: 0,
-            distrust_log: false,
-            instance: None,
-            inviter: None,
-            timeout: None,
-            stay: false,
-            lab: None,
-            emulation: Emulation::default(),
-            follows_history: false,
-            history_files: HistoryFiles::default(),
-            gradient_s: None,
-            limits: Limits::default(),
-            directory: None,
-            start_file: None,
-            name: None,
-            project: None,
-        }
-    }
+/// When a node ends. By default, it ends with its run.
+#[derive(Default)]
+pub struct Lifetime {
+    /// Time after which the node stops, even if the run is not certified.
+    pub timeout: Option<Duration>,
+    /// Whether the node serves history after the run is certified, until it is told to stop.
+    pub stay: bool,
+    /// Whether the node leaves the run when its script does. Otherwise it goes on voting and relaying.
+    pub leaves_with_script: bool,
+    /// Whether the node has come to a creator that was there. Then it does not wait for founders while that is away.
+    pub is_guest: bool,
+}
+
+/// What a node tells its command.
+#[derive(Default)]
+pub struct Reporting {
+    /// The files for measurements of the model while it trains. With `None`, the node measures nothing.
+    pub history: Option<HistoryFiles>,
+    /// About how long the run takes per gradient of a member, if that is known.
+    pub gradient_s: Option<f64>,
+    /// What its command waits for, for `status` and the page.
+    pub wait: Option<watch::Receiver<Option<ShownWait>>>,
+    /// What gets the model as soon as the run is finished, or when the node ends before.
+    pub on_model: Option<OnModel>,
 }
 
 /// How a node ended.

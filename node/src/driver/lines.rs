@@ -8,7 +8,7 @@ use tracing::{Level, enabled, info, warn};
 
 use super::scripts::Scripts;
 use crate::console::span;
-use crate::daemon::report::waiting::WaitLine;
+use crate::daemon::report::wait::WaitLine;
 use crate::script::message::{Farewell, Held};
 use crate::storage::backups;
 use crate::storage::file::command_for;

@@ -6,7 +6,7 @@ use std::time::{Duration, SystemTime};
 use rumormill_supervisor::{Awaited, Wait};
 use serde::{Deserialize, Serialize};
 
-use crate::daemon::report::waiting::{ShownWait, WaitLine};
+use crate::daemon::report::wait::{ShownWait, WaitLine};
 use crate::storage::file::oldest;
 use crate::storage::running::{self, Registration};
 

@@ -35,7 +35,7 @@ use rumormill_supervisor::{
 use tokio::sync::watch;
 
 use crate::console::{exit_code, message};
-use crate::daemon::report::waiting::ShownWait;
+use crate::daemon::report::wait::ShownWait;
 use listing::Listing;
 use remote::Orders;
 use scripts::Scripts;

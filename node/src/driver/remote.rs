@@ -13,7 +13,7 @@ use tokio::sync::watch;
 use super::scripts::Scripts;
 use super::signals::Signals;
 use crate::daemon::report::api::Handle;
-use crate::daemon::report::waiting::ShownWait;
+use crate::daemon::report::wait::ShownWait;
 
 /// Time between two reports of how a node stands.
 const REPORT_PAUSE: Duration = Duration::from_millis(200);

@@ -9,8 +9,8 @@ use rumormill_supervisor::{Aftermath, Found, Outcome};
 use crate::config::given::Given;
 use crate::config::inputs::Inputs;
 use crate::driver::{Command, Preparation, Remote, ScriptCommand};
-use crate::member::launch::Launch;
 use crate::member::options::Options;
+use crate::member::plan::Launch;
 use crate::member::trainings::{Member, after_end, with_script};
 use crate::script::Session;
 

@@ -61,7 +61,10 @@ pub(crate) fn keep_base(
 ) -> Result<()> {
     let kept = download::path_of(directory, Height(0), Part::Model);
     match fetched {
-        Some(model) => write_atomically(&kept, model)?,
+        Some(model) => {
+            check_run_file(directory, file)?;
+            write_atomically(&kept, model)?;
+        }
         None if file.run.continues.is_none() || kept.exists() => {}
         None => {
             let named = file.node.inputs.base.as_ref().context(

@@ -10,7 +10,7 @@ use rumormill::run::manifest::Manifest;
 use crate::config::own_rows;
 use crate::config::prepared::Prepared;
 use crate::daemon::compute::OnModel;
-use crate::daemon::report::view::Measure;
+use crate::daemon::report::measure::Measure;
 
 /// Lets a node tell its gain after `on_model`, at the end of its run. The receiver gets the score of the model of its rows alone.
 pub(crate) fn after(

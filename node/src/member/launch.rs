@@ -1,9 +1,6 @@
 //! Starts a node and runs it to its end, for `node`, `join` and `share`.
 
-mod folder;
 mod last_lines;
-mod plan;
-mod setup;
 
 use std::path::Path;
 use std::sync::Arc;
@@ -11,26 +8,24 @@ use std::sync::Arc;
 use anyhow::{Context, Result};
 
 use crate::console::usage;
-use crate::daemon::Daemon;
 use crate::daemon::report::api::Handle;
-use crate::daemon::setup::{Ending, Setup};
+use crate::daemon::setup::{Ending, Reporting};
 use crate::driver::{Remote, Superseded};
+use crate::member::builder::{NodeBuilder, OpenNode, keep_fixed};
 use crate::member::command_line;
-use crate::member::directory::{home, keep_base};
+use crate::member::directory::home;
 use crate::member::gain;
 use crate::member::next_run::follow;
 use crate::member::options::Options;
+use crate::member::plan::Launch;
 use crate::member::progress::watch;
 use crate::member::running::{AbortOnDrop, run_nodes};
 use crate::member::save::{Keeper, NodeFolder};
 use crate::net::IdleNetwork;
 use crate::storage::backups;
-use crate::storage::file::{command_for, make_private, remove_parts, write_atomically};
-use crate::storage::identity::{DirectoryLock, Identity};
+use crate::storage::file::{command_for, write_atomically};
 use crate::storage::running::Registration;
 use last_lines::finish;
-pub(crate) use plan::Launch;
-use setup::{prepare, set_up};
 use tokio::runtime::Runtime;
 
 /// What a command does as soon as the node is running.
@@ -74,24 +69,19 @@ pub(crate) fn run(
 
 /// Runs a node to its end. Returns `None` if it continues in another run.
 async fn start(
-    mut plan: Launch,
+    plan: Launch,
     args: &Options,
     on_started: Option<OnStarted>,
     network: &mut Option<IdleNetwork>,
     remote: &Remote,
 ) -> Result<Option<End>> {
+    let settings = args.settings(plan.file.node.part.clone());
+    let (node, _) = NodeBuilder::new(plan, settings).load()?;
+    let plan = node.plan.clone();
+    let prepared = &node.prepared;
     let directory = plan.directory.clone();
-    let _lock = DirectoryLock::acquire(&directory)?;
-    make_private(&directory);
-    keep_base(&mut plan.file, &directory, plan.base.take())?;
-    remove_parts(&directory);
-    // A key that is older than its log may have signed more than the log says.
-    // The key of a local run's process is as new as its log.
-    let distrust_log = Identity::exists(&directory) && !args.with_parent && !plan.is_new;
-    let identity = Identity::load_or_create(&directory)?;
     let session = plan.file.node.inputs.session.clone();
-    let only_serves = args.stay && plan.file.run.has_scripts() && session.is_none();
-    let prepared = prepare(&mut plan, only_serves)?;
+    let only_serves = plan.only_serves(args.stay);
     if let Some(session) = session.as_ref().filter(|_| !crate::script::is_trial()) {
         session.keep_backups(backups::prefix(&directory, plan.file.run.run_id())?);
     }
@@ -103,21 +93,21 @@ async fn start(
     };
     let (folder, learner) = (NodeFolder::default(), prepared.task.learner.clone());
     let (on_model, was_written) = keeper.clone().for_node(Arc::clone(&folder), &directory);
-    let (on_model, alone) = gain::after(on_model, &prepared, !args.with_parent);
-    // The run's key stays locked while the node runs.
-    let (setup, run_key) = set_up(&plan, args, identity, prepared, network.take()).await?;
+    let (on_model, alone) = gain::after(on_model, prepared, !args.with_parent);
     let page = args.show.listen().await?;
+    let kept = match network.take() {
+        Some(idle) => Some(idle.wake(node.settings.kad_name(&plan.file.run)).await),
+        None => None,
+    };
+    let reporting = Reporting {
+        on_model: Some(on_model),
+        wait: Some(remote.wait.clone()),
+        ..Reporting::default()
+    };
+    let OpenNode { daemon, handle, run_key, lock: _lock } = node.open(kept, reporting)?;
     if let Some(page) = &page {
         tracing::info!("watch it at http://{}/", page.local_addr()?);
     }
-    let (daemon, handle) = Daemon::new(Setup {
-        on_model: Some(on_model),
-        distrust_log,
-        leaves_with_script: !only_serves,
-        is_guest: plan.is_guest,
-        wait: Some(remote.wait.clone()),
-        ..setup
-    })?;
     // Of the processes of a local run, the first one names the model. A trial of `doctor` keeps none.
     let is_named = args.index == 0 && !crate::script::is_trial();
     folder.get_or_init(|| is_named.then(|| keeper.folder_of_node(&directory)).flatten());
@@ -138,7 +128,7 @@ async fn start(
         .as_ref()
         .is_some_and(|session| session.has_next() || session.is_member() == Some(false));
     if let Some(session) = &session {
-        folder::keep_fixed(session, &directory)?;
+        keep_fixed(session, &directory)?;
     }
     // Otherwise the user may start another node here at once, which needs the port.
     if is_passing || (outcome.ending == Ending::Certified && outcome.lacking.is_empty()) {

@@ -1,37 +1,25 @@
-//! Flags and settings of a node, for all commands that start one.
+//! The flags of a node, for all commands that start one.
 
-use std::collections::BTreeMap;
 use std::io::IsTerminal;
 use std::net::SocketAddr;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 
-use anyhow::{Context, Result, bail};
-use libp2p::multiaddr::Protocol;
-use libp2p::{Multiaddr, PeerId};
+use anyhow::{Context, Result};
+use libp2p::Multiaddr;
 use rumormill::base::id::NodeId;
-use rumormill::base::time::Time;
-use rumormill::protocol::{Config, EdgeRate, GradientClock};
-use rumormill::run::manifest::{Manifest, MethodKind};
 use tokio::net::TcpListener;
 use tokio::task::JoinHandle;
 
 use crate::config::address;
-use crate::config::cost::Limits;
 use crate::config::emulation::Emulation;
 use crate::config::given::Given;
 use crate::config::node_settings::Participation;
 use crate::console::refuse_if;
-use crate::daemon::peers::{Peering, names};
+use crate::daemon::peers::names;
 use crate::daemon::report::api::Handle;
 use crate::daemon::report::page;
 use crate::daemon::report::terminal;
-use crate::member::directory::{kept_public_relays, kept_relays, public_starts};
-use crate::net::{
-    NetworkConfig, Reach, allow_oversized, has_public_relays, network_limits, peer_of, port_of,
-    reach, usable_here,
-};
-use crate::storage::identity::{Identity, node_of};
-use crate::storage::port;
+use crate::member::settings::{Discovery, LocalRole, Pacing, Recovery, Settings};
 
 /// Where people see a run while it trains.
 #[derive(Clone, Debug, clap::Args)]
@@ -112,7 +100,7 @@ pub(crate) struct Options {
     pub export: Option<PathBuf>,
     /// Exchanges that the node begins with all its neighbors together, in the time that it measures per round; ignored
     /// if a rate is given
-    #[arg(long, default_value_t = 2.0)]
+    #[arg(long, default_value_t = Pacing::default().exchanges_per_round)]
     pub exchanges_per_round: f64,
     /// Maximum share of time that this node measures, from 0 to 1
     #[arg(long, hide = true)]
@@ -158,6 +146,38 @@ pub(crate) struct Options {
     pub index: usize,
 }
 
+impl Options {
+    /// The settings of a node whose run file has `part`.
+    pub(crate) fn settings(&self, mut part: Participation) -> Settings {
+        self.part.put_into(&mut part);
+        part.mdns &= !self.no_mdns;
+        Settings {
+            part,
+            discovery: Discovery {
+                peers: self.peer.clone(),
+                only_peers: self.only_peers,
+                relays: self.relay.clone(),
+                borrows_relays: self.borrows_relays,
+                announce: self.announce.clone(),
+            },
+            pacing: Pacing {
+                exchanges_per_round: self.exchanges_per_round,
+                gradient_share: self.gradient_share,
+                edge_shares: self.edge_share.iter().copied().collect(),
+            },
+            recovery: Recovery { alone: self.alone, repair: self.repair, rejoin: self.rejoin },
+            local: LocalRole {
+                has_parent: self.with_parent,
+                colluders: self.colluder.clone(),
+                emulation: self.emulation.clone().unwrap_or_default(),
+            },
+            name: self.member_name.clone(),
+            stay: self.stay,
+            tensorboard: self.show.tensorboard.clone(),
+        }
+    }
+}
+
 fn emulation(path: &str) -> Result<Emulation> {
     Ok(serde_json::from_slice(&std::fs::read(path)?)?)
 }
@@ -167,137 +187,4 @@ fn edge_share(text: &str) -> Result<(NodeId, f64), String> {
     let node = node.parse().map_err(|error| format!("{error}"))?;
     let share = share.parse().map_err(|_| "the share is no number")?;
     Ok((node, share))
-}
-
-/// How long a restarted node signs nothing after a neighbor has answered. Neighbors notice a second process with the same key
-/// when the first one connects again, which takes about a second, and longer on a busy machine.
-const QUARANTINE: Time = Time::from_millis(3_500);
-
-/// How long an exchange may take. Links lose no frames, and a full one needs 20 s at 100 kbit/s.
-const ANSWER_WAIT: Time = Time::from_millis(30_000);
-
-/// The protocol's settings.
-pub(crate) fn protocol_config(
-    args: &Options,
-    part: &Participation,
-    identity: &Identity,
-    method: MethodKind,
-) -> Result<Config> {
-    let rate = |rate: f64, name: &str| -> Result<Option<f64>> {
-        if !(rate >= 0.0 && rate.is_finite()) {
-            bail!("{name} is {rate}, must be 0 or a positive number");
-        }
-        Ok((rate > 0.0).then_some(rate))
-    };
-    let edge_rate = rate(part.edge_rate_per_s, "edge rate")?;
-    let gradient_rate = rate(part.gradient_rate_per_s, "gradient rate")?;
-    let share = args.gradient_share.filter(|share| *share > 0.0 && *share < 1.0);
-    let paced = share.map_or(GradientClock::of(method), GradientClock::Share);
-    // These clocks need not be reproducible. They must only differ between nodes and between starts.
-    let started = std::time::SystemTime::now().duration_since(std::time::UNIX_EPOCH);
-    let nanos = started.unwrap_or_default().as_nanos().to_le_bytes();
-    let seed = [&identity.seed()[..], &nanos].concat();
-    Ok(Config {
-        clock_seed: blake3::derive_key("rumormill v1 node clock", &seed),
-        clock: gradient_rate.map_or(paced, GradientClock::PerSecond),
-        edge_rate: edge_rate
-            .map_or(EdgeRate::PerRound(args.exchanges_per_round), EdgeRate::PerSecond),
-        edge_shares: args.edge_share.iter().copied().collect(),
-        is_alone: args.alone,
-        quarantine: QUARANTINE,
-        answer_wait_min: ANSWER_WAIT,
-        ..Config::default()
-    })
-}
-
-/// The network's settings. A `run` that is not made yet tells nobody about itself.
-pub(crate) fn network_config(
-    args: &Options,
-    run: Option<&Manifest>,
-    part: &Participation,
-    peers: &[Multiaddr],
-    directory: &Path,
-) -> Result<NetworkConfig> {
-    let listen = part.listen.clone();
-    let mut relays = kept_relays(directory, &args.relay)?;
-    relays.extend(part.relays.iter().cloned());
-    let is_public = (kept_public_relays(directory, args.borrows_relays)?
-        || has_public_relays(peers))
-        && part.nat
-        && !args.only_peers
-        && run.is_none_or(Manifest::is_private);
-    // Nobody else reaches a node that listens only on its own machine.
-    let is_loopback_only = listen.iter().all(|address| reach(address) == Reach::Loopback)
-        && relays.is_empty()
-        && !is_public
-        && peers.iter().all(|address| reach(address) != Reach::Relayed);
-    let usual = if is_loopback_only { NetworkConfig::loopback() } else { NetworkConfig::default() };
-    let ids = |address: &Multiaddr| -> Vec<PeerId> {
-        let id = |part| match part {
-            Protocol::P2p(peer) => Some(peer),
-            _ => None,
-        };
-        address.iter().filter_map(id).collect()
-    };
-    // Relays, too: those of --relay, and those in the peers' addresses.
-    let allow = args.only_peers.then(|| peers.iter().chain(&relays).flat_map(ids).collect());
-    let mut config = network_limits(NetworkConfig {
-        listen: with_port(usable_here(listen), directory)?,
-        mdns: part.mdns && !args.no_mdns && !args.only_peers,
-        kad: run.and_then(|run| kad_name(args, run, part)),
-        nat: part.nat && !is_loopback_only,
-        dns: true,
-        up_limit_bytes_per_s: run.and_then(|run| Limits::new(part, run).sent_per_s),
-        announce: args.announce.clone(),
-        relays,
-        public: is_public.then(public_starts).transpose()?,
-        allow,
-        ..usual
-    });
-    if run.is_some_and(|run| run.lab) {
-        allow_oversized(&mut config);
-    }
-    Ok(config)
-}
-
-/// The name of the run's distributed hash table, if the node uses it.
-pub(crate) fn kad_name(args: &Options, run: &Manifest, part: &Participation) -> Option<String> {
-    (part.kad && !args.only_peers && !run.is_private()).then(|| run.run_id().short())
-}
-
-/// Replaces port 0 by the node's own port.
-fn with_port(mut listen: Vec<Multiaddr>, directory: &Path) -> Result<Vec<Multiaddr>> {
-    if listen.iter().all(|address| port_of(address) != Some(0)) {
-        return Ok(listen);
-    }
-    let port = port::kept_port(directory)?;
-    for address in &mut listen {
-        let with = |part| match part {
-            Protocol::Tcp(0) => Protocol::Tcp(port),
-            Protocol::Udp(0) => Protocol::Udp(port),
-            part => part,
-        };
-        *address = address.iter().map(with).collect();
-    }
-    Ok(listen)
-}
-
-/// The node's neighbors.
-pub(crate) fn neighbors(
-    args: &Options,
-    part: &Participation,
-    addresses: Vec<Multiaddr>,
-) -> Result<Peering> {
-    if !args.only_peers {
-        return Ok(Peering::Found { target: part.neighbors, addresses });
-    }
-    let mut neighbors: BTreeMap<NodeId, Vec<Multiaddr>> = BTreeMap::new();
-    for address in addresses {
-        let node = peer_of(&address).and_then(node_of);
-        let node = node.with_context(|| {
-            format!("--only-peers needs addresses with /p2p/PEER-ID, but got {address}")
-        })?;
-        neighbors.entry(node).or_default().push(address);
-    }
-    Ok(Peering::Only(neighbors))
 }

@@ -3,7 +3,8 @@
 use std::time::{Duration, Instant};
 
 use crate::console::span;
-use crate::daemon::report::api::{Handle, ProgressUpdate};
+use crate::daemon::report::api::Handle;
+use crate::daemon::report::reports::ProgressUpdate;
 use crate::daemon::report::status_report::StatusReport;
 use crate::net::{Reach, has_public_relays, reach};
 

@@ -15,7 +15,7 @@ use crate::config::busy::busy;
 use crate::config::language::folder_bytes;
 use crate::config::run_file::RunFile;
 use crate::daemon::compute::{FinalModel, OnModel};
-use crate::daemon::report::view::Measure;
+use crate::daemon::report::measure::Measure;
 use crate::member::directory::home;
 use crate::member::export::describe;
 use crate::member::export::export_folder;

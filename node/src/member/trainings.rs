@@ -19,9 +19,10 @@ use tokio::runtime::Runtime;
 
 use super::command_line::is_in_background;
 use super::destination::Destination;
-use super::launch::{self, Launch, OnStarted};
+use super::launch::{self, OnStarted};
 use super::next_run::{early_s, follow};
 use super::options::Options;
+use super::plan::Launch;
 use super::save::has_ended;
 use crate::config::script::{check_sizes, next_manifest, own_base};
 use crate::daemon::report::api::Handle;

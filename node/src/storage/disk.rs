@@ -49,7 +49,19 @@ pub struct Disk<T> {
 enum Runner<T> {
     /// A log in memory needs no thread.
     Here(Box<Store>),
-    There(Sender<DiskJob<T>>, JoinHandle<()>),
+    /// The sender is dropped first, which ends the thread.
+    There(Sender<DiskJob<T>>, LogThread),
+}
+
+/// Dropping it waits for the thread. So nothing writes to a data directory after its lock is released.
+struct LogThread(Option<JoinHandle<()>>);
+
+impl Drop for LogThread {
+    fn drop(&mut self) {
+        if let Some(thread) = self.0.take() {
+            let _ = thread.join();
+        }
+    }
 }
 
 impl<T: Send + 'static> Disk<T> {
@@ -65,7 +77,7 @@ impl<T: Send + 'static> Disk<T> {
                 .name("log".into())
                 .spawn(move || work(store, &inbox, &results))
                 .expect("the system can start a thread");
-            Runner::There(jobs, thread)
+            Runner::There(jobs, LogThread(Some(thread)))
         };
         Disk { place, appended: 0, written: 0, results, found }
     }
@@ -141,7 +153,7 @@ impl<T: Send + 'static> Disk<T> {
                 }
             }
             // The thread has closed its channel, so it has ended.
-            let _ = thread.join();
+            drop(thread);
         }
         Ok(())
     }

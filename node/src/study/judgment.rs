@@ -128,8 +128,8 @@ impl Criterion {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::daemon::report::measure::Measure;
     use crate::daemon::report::treatment::Treatment;
-    use crate::daemon::report::view::Measure;
 
     /// Each seed has the scores of its clean, silent and attacked runs. `change` gets the first three.
     fn grade(scores: &[[f64; 3]], change: fn(&mut [Outcome; 3])) -> Grade {

@@ -9,7 +9,7 @@ use rumormill_topology::format::escape_xml as escape;
 use super::answer::{Answer, CaseLine, LEFT_OUT, liars_text};
 use super::design::Design;
 use super::trial::{Case, Kind};
-use crate::daemon::report::view::Measure;
+use crate::daemon::report::measure::Measure;
 use crate::verdict::criterion::Grade;
 use crate::verdict::figures::{self, Cell, Series};
 

@@ -5,7 +5,7 @@ use plotters::prelude::*;
 use plotters::style::text_anchor::{HPos, Pos, VPos};
 
 use super::outcome::Outcome;
-use crate::daemon::report::view::Measure;
+use crate::daemon::report::measure::Measure;
 
 pub(crate) const GRAY: RGBColor = RGBColor(90, 100, 115);
 pub(crate) const GREEN: RGBColor = RGBColor(0, 158, 115);

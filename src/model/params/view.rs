@@ -26,6 +26,13 @@ impl State {
         }
     }
 
+    /// The weights, in the order of the flat parameters.
+    pub fn to_weights(&self) -> Vec<f32> {
+        let mut weights = vec![0.0; self.layout.dim];
+        self.write(None, &mut weights);
+        weights
+    }
+
     /// Writes `± ε · direction`: what an end of a probe adds to the weights.
     pub(crate) fn write_perturbation(&self, end: End<'_>, out: &mut [f32]) {
         State::with_values(self.layout.clone(), vec![0; self.layout.dim]).write(Some(end), out);

@@ -1,5 +1,5 @@
-//! Pins the rules of protocols 20 to 23 by whole simulated runs. The digests are the ones that
-//! releases 0.3.0 to 0.6.0 compute.
+//! Pins the rules of protocols 20 to 24 by whole simulated runs. The digests are the ones that
+//! releases 0.3.0 to 0.7.0 compute.
 //!
 //! A soak compares nodes of one build, so it cannot notice a changed rule. Here, any change of a plan, a weight, a verdict or an
 //! encoding gives another digest. Such a change needs a new protocol version, or a setting in the manifest.
@@ -120,7 +120,8 @@ fn pinned(case: &str) -> &'static str {
         include_str!("../../../tests/fixtures/released/4d73954/simulated.txt"),
         include_str!("../../../tests/fixtures/released/0.5.0/simulated.txt"),
         include_str!("../../../tests/fixtures/released/0.6.0/simulated.txt"),
-        include_str!("../../../tests/fixtures/released/037d562/simulated.txt")
+        include_str!("../../../tests/fixtures/released/037d562/simulated.txt"),
+        include_str!("../../../tests/fixtures/released/0.7.0/simulated.txt")
     )
     .lines();
     lines.filter_map(|line| line.split_once(' ')).find(|line| line.0 == case).expect(case).1
@@ -395,5 +396,29 @@ fn protocol_23_with_spsa_audits_and_a_liar() {
     assert_eq!(
         case.digests(|event| matches!(event, Event::Finished { .. })),
         pinned("protocol_23_with_spsa_audits_and_a_liar")
+    );
+}
+
+#[test]
+fn protocol_24_with_sized_rounds_ratings_and_a_liar() {
+    let settings = json!({
+        "version": 24, "method": "spsa", "rounds": 160, "rounds_per_height": 8, "staleness": 2,
+        "slots_per_round": 512, "redundancy": 3, "selection": "nna", "step_auto": true, "guard": true,
+        "validation_rows": 6, "spsa": {"probes": 192, "rows": 2, "fixed": false, "width": -11},
+    });
+    let case = Case { lies: &[FaultKind::SignFlip], ..Case::new(5, [300, 40], settings) };
+    assert_eq!(
+        case.digests(|event| matches!(event, Event::Suspected { .. })),
+        pinned("protocol_24_with_sized_rounds_ratings_and_a_liar")
+    );
+}
+
+#[test]
+fn protocol_24_with_the_sparse_method_and_a_liar() {
+    let settings = json!({"version": 24, "guard": true, "validation_rows": 6});
+    let case = Case { lies: &[FaultKind::SignFlip], ..Case::sparse(4, [3000, 40], 80, settings) };
+    assert_eq!(
+        case.digests(|event| matches!(event, Event::Finished { .. })),
+        pinned("protocol_24_with_the_sparse_method_and_a_liar")
     );
 }

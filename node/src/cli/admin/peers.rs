@@ -7,8 +7,9 @@ use anyhow::Result;
 use crate::cli::admin::status::ask;
 use crate::cli::which_run::existing_directory;
 use crate::console::report;
-use crate::daemon::report::api::{Answer, MemberLine, Request};
+use crate::daemon::report::api::{Answer, Request};
 use crate::daemon::report::members;
+use crate::daemon::report::members::MemberLine;
 use crate::storage::file::newest;
 
 /// Show what each member has given, and how this node rates it. This works after the end, too

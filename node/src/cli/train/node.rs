@@ -10,8 +10,8 @@ use crate::config::inputs::Inputs;
 use crate::config::run_file::RunFile;
 use crate::jobs::node::Node;
 use crate::member::directory::check_new_folder;
-use crate::member::launch::Launch;
 use crate::member::options::Options;
+use crate::member::plan::Launch;
 
 /// Start a node. It finds other nodes, trains with them, and ends when the run is certified. Flags replace
 /// settings of the run file

@@ -238,8 +238,7 @@ impl Trainer {
         self.commands = None;
         let ended = self.thread.take().map(JoinHandle::join);
         let Some(Err(payload)) = ended else { return "its thread has ended".into() };
-        let text = payload.downcast_ref::<String>().map(String::as_str);
-        text.or_else(|| payload.downcast_ref().copied()).unwrap_or("no reason was given").to_owned()
+        crate::error::panic_message(&*payload)
     }
 
     /// Sends a command. The queue is far longer than the protocol needs. If it is full all the same, the sender waits,

@@ -1,12 +1,10 @@
 //! Peers that break the protocol lose their connection, and are banned for a while.
 
-use std::time::Duration;
-
 use rumormill::base::id::NodeId;
 use rumormill::protocol::Offence;
 use tracing::warn;
 
-use super::Peers;
+use super::state::{BAN, Peers};
 use crate::daemon::error::TWO_HISTORIES;
 use crate::net::Network;
 use crate::storage::identity::peer_of;
@@ -14,9 +12,6 @@ use crate::storage::identity::peer_of;
 /// Number of statements against the protocol that a peer may make before it loses its connection. An honest peer makes
 /// none. A few are tolerated, so that a bug does not end a run.
 const OFFENCES_MAX: u32 = 4;
-
-/// How long a peer that broke the protocol is banned.
-pub(super) const BAN: Duration = Duration::from_secs(60);
 
 impl Peers {
     pub(crate) fn on_offence(&mut self, network: &mut Network, node: NodeId, offence: &Offence) {

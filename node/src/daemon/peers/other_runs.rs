@@ -10,7 +10,7 @@ use rumormill::run::continuation::Succession;
 use rumormill::run::manifest::{Difference, Manifest};
 use tracing::{error, info, warn};
 
-use crate::daemon::peers::{OTHERS_MAX, Peers};
+use crate::daemon::peers::state::{OTHERS_MAX, Peers};
 use crate::daemon::sync::StateSync;
 use crate::net::Network;
 use crate::storage::identity::{name_of, peer_of};

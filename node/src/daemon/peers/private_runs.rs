@@ -4,18 +4,17 @@
 //! others hear nothing but [`Response::Private`], and are disconnected. Kademlia would tell anybody who takes part. So such a run
 //! has none, and its members ask each other for addresses.
 
-use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Display;
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use libp2p::{Multiaddr, PeerId};
 use rumormill::base::id::{NodeId, RunId};
 use rumormill::base::keys::Scheme;
-use rumormill::consensus::ticket::{Guest, Pass, Terms};
+use rumormill::consensus::ticket::Pass;
 use rumormill::protocol::Protocol;
 use rumormill::protocol::message::{Refusal, Request, Response};
 
-use crate::daemon::peers::{OTHERS_MAX, Peers};
+use crate::daemon::peers::state::{OTHERS_MAX, Peers};
 use crate::net::{Network, RequestId};
 use crate::storage::identity::{node_of, peer_of};
 
@@ -52,41 +51,6 @@ pub(crate) fn refusal(
 /// Tells the user that a friend cannot take part, and why.
 pub(crate) fn tell_refused(why: impl Display) {
     tracing::warn!("a friend cannot join: {why}");
-}
-
-/// The connected peers that are no members, as far as this node knows.
-#[derive(Default)]
-pub(crate) struct Door {
-    /// The node whose ticket this node has.
-    pub(crate) inviter: Option<NodeId>,
-    /// This node's own ticket.
-    guest: Option<Guest>,
-    /// Peers that have shown a ticket, with its key and its terms.
-    admitted: BTreeMap<NodeId, (NodeId, Terms)>,
-    /// The tickets and members that this node's user has revoked. They need not be certified yet.
-    pub(crate) revoked: BTreeSet<NodeId>,
-    /// The request with which this node has last shown its ticket to the inviter.
-    shown: Option<RequestId>,
-    is_repeated: bool,
-    /// Why the inviter does not admit this node, if it has said so.
-    pub(crate) refusal: Option<Refusal>,
-    /// Peers that have not yet.
-    waiting: BTreeSet<NodeId>,
-    /// The last request for addresses to each neighbor, until it is answered.
-    asked: BTreeMap<NodeId, RequestId>,
-}
-
-impl Door {
-    pub(crate) fn new(inviter: Option<NodeId>, guest: Option<Guest>) -> Door {
-        Door { inviter, guest, ..Door::default() }
-    }
-
-    /// Forgets a peer whose connection has ended.
-    pub(crate) fn forget(&mut self, node: &NodeId) {
-        self.admitted.remove(node);
-        self.waiting.remove(node);
-        self.asked.remove(node);
-    }
 }
 
 impl Peers {

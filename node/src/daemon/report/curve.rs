@@ -5,8 +5,8 @@ use std::path::Path;
 use anyhow::{Result, anyhow};
 use plotters::prelude::*;
 
-use crate::daemon::report::history::Point;
-use crate::daemon::report::view::Measure;
+use crate::daemon::report::measure::Measure;
+use crate::daemon::report::point::Point;
 
 /// The range of a curve's axis. It has the first, the median and the last value with room around them. So a spike is cut off,
 /// and does not flatten the curve. The page has the same rule.

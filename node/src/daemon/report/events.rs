@@ -10,7 +10,7 @@ use tracing::{debug, error, info, warn};
 use crate::config::amount::Bytes;
 use crate::daemon::error::{DaemonError, TWO_HISTORIES};
 use crate::daemon::peers::names::Names;
-use crate::daemon::report::status::Reports;
+use crate::daemon::report::reports::Reports;
 use crate::daemon::report::summary::RunLength;
 use crate::storage::identity::name_of;
 

@@ -11,7 +11,7 @@ use rumormill::sparse::progress::{STRETCH_MAX, Stage};
 use serde::{Deserialize, Serialize};
 
 use crate::daemon::peers::names::Names;
-use crate::daemon::report::api::Cause;
+use crate::daemon::report::members::Cause;
 use crate::storage::identity::name_of;
 
 /// Speeds are compared over this number of steps of the fastest member. One with less than a part in `SLOW` of them brings no sure gain.

@@ -7,14 +7,13 @@ use std::time::{Duration, Instant};
 
 use rumormill::data::Dataset;
 use rumormill::protocol::Protocol;
-use serde::{Deserialize, Serialize};
 use tokio::sync::oneshot;
 use tracing::warn;
 
 use crate::daemon::compute::trainer::{Quality, Trainer};
 use crate::daemon::report::classes::ClassReport;
-use crate::daemon::report::status::Reports;
-use crate::daemon::report::view::Measure;
+use crate::daemon::report::measure::Measure;
+use crate::daemon::report::point::Point;
 use crate::daemon::report::{curve, tensorboard};
 use crate::daemon::sync::DiskResult;
 use crate::storage::disk::Disk;
@@ -32,46 +31,6 @@ const DENSITY: u32 = 500;
 
 /// Maximum number of points that are kept. With more, every second one is dropped.
 const POINTS_MAX: usize = 256;
-
-/// A measurement of the model. The names are those that tools for curves expect. If a run learns from rewards, the accuracy
-/// is the mean reward, and the losses are its negative.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Serialize, Deserialize)]
-pub struct Point {
-    /// Rounds closed.
-    pub step: u64,
-    /// Seconds since the node was started.
-    pub seconds: f64,
-    /// Mean loss over some training rows.
-    #[serde(rename = "train/loss")]
-    pub train_loss: f64,
-    /// Mean loss over the held-out rows.
-    #[serde(rename = "eval/loss")]
-    pub loss: f64,
-    /// Share of the held-out rows that are classified correctly. A black box has NaN, which files leave out.
-    #[serde(rename = "eval/accuracy", default = "no_accuracy", skip_serializing_if = "is_nan")]
-    pub accuracy: f64,
-    /// The calls of a black box by all members.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub calls: Option<u64>,
-    /// Its pairs of calls that were dropped on this machine.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub dropped_pairs: Option<u64>,
-    /// Bytes of frames sent.
-    pub bytes_sent: u64,
-    /// Bytes of frames received.
-    pub bytes_received: u64,
-    /// Whether the run was finished.
-    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub finished: bool,
-}
-
-fn no_accuracy() -> f64 {
-    f64::NAN
-}
-
-fn is_nan(value: &f64) -> bool {
-    value.is_nan()
-}
 
 /// Where measurements are written.
 #[derive(Clone, Debug, Default)]
@@ -130,51 +89,44 @@ impl History {
         }
         self.points.push(point);
     }
-}
 
-impl Reports {
     /// Takes a measurement that is ready, and asks for the next one when it is due.
-    pub(crate) fn follow_history(
+    pub(crate) fn follow(
         &mut self,
         protocol: &Protocol,
         disk: &mut Disk<DiskResult>,
         trainer: &Trainer,
         age: Duration,
     ) {
-        let Some(history) = &mut self.history else { return };
-        match &mut history.asked {
+        match &mut self.asked {
             Some(asked) => match asked.try_recv() {
                 Ok(quality) => {
-                    history.asked = None;
-                    let share = (25 * history.points.len() as u32).clamp(FIRST_SHARE, LATER_SHARE);
-                    history.due =
-                        Instant::now() + PAUSE.max(share * quality.took).max(age / DENSITY);
+                    self.asked = None;
+                    let share = (25 * self.points.len() as u32).clamp(FIRST_SHARE, LATER_SHARE);
+                    self.due = Instant::now() + PAUSE.max(share * quality.took).max(age / DENSITY);
                     self.note_quality(protocol, disk, age, quality);
                 }
                 Err(oneshot::error::TryRecvError::Empty) => {}
                 // The trainer has ended, which the loop notices.
-                Err(oneshot::error::TryRecvError::Closed) => history.asked = None,
+                Err(oneshot::error::TryRecvError::Closed) => self.asked = None,
             },
-            None if Instant::now() >= history.due
-                && protocol.is_started()
-                && !history.is_complete =>
-            {
-                history.is_complete = protocol.is_finished();
-                history.asked = Some(trainer.quality());
+            None if Instant::now() >= self.due && protocol.is_started() && !self.is_complete => {
+                self.is_complete = protocol.is_finished();
+                self.asked = Some(trainer.quality());
             }
             None => {}
         }
     }
 
     /// Draws the metrics history into `curve.svg`, in the folder of its file.
-    pub(crate) fn draw_history(&self, protocol: &Protocol) {
-        let Some(history) = self.history.as_ref().filter(|history| history.points.len() > 1) else {
+    pub(crate) fn draw(&self, protocol: &Protocol) {
+        if self.points.len() < 2 {
             return;
-        };
+        }
         let measure = Measure::new(&protocol.manifest().model);
-        if let Some(file) = &history.files.metrics
+        if let Some(file) = &self.files.metrics
             && let Err(error) =
-                curve::draw(&file.with_file_name("curve.svg"), &history.points, measure)
+                curve::draw(&file.with_file_name("curve.svg"), &self.points, measure)
         {
             warn!("{error:#}");
         }
@@ -199,27 +151,26 @@ impl Reports {
             seconds: age.as_secs_f64(),
             train_loss: finite(quality.train_loss),
             loss: finite(quality.test.loss),
-            accuracy: if is_black_box { no_accuracy() } else { quality.test.accuracy },
+            accuracy: if is_black_box { f64::NAN } else { quality.test.accuracy },
             calls: is_black_box.then(|| protocol.state().calls()),
             dropped_pairs: is_black_box.then_some(stats.failed),
             bytes_sent: stats.bytes_sent,
             bytes_received: stats.bytes_received,
             finished: protocol.is_finished(),
         };
-        let Some(history) = &mut self.history else { return };
-        history.classes = ClassReport::new(&history.dataset.class_names, &quality.test.confusion)
+        self.classes = ClassReport::new(&self.dataset.class_names, &quality.test.confusion)
             .map(ClassReport::shortened);
         // The end of a run changes the model without a further round.
         let is_same = |last: &Point| {
             (last.step, last.finished) == (point.step, point.finished)
                 && (!point.finished || last.loss == point.loss)
         };
-        if history.points.last().is_some_and(is_same) {
+        if self.points.last().is_some_and(is_same) {
             return;
         }
-        history.add(point);
+        self.add(point);
         let line = serde_json::to_string(&point).map(|line| line + "\n").unwrap_or_default();
-        let HistoryFiles { metrics, tensorboard } = &history.files;
+        let HistoryFiles { metrics, tensorboard } = &self.files;
         let both = [(metrics, line.into_bytes()), (tensorboard, tensorboard::measurement(&point))];
         for (path, bytes) in both {
             let Some(path) = path.clone() else { continue };

@@ -4,12 +4,11 @@ use std::path::Path;
 
 use rumormill::base::id::Origin;
 use rumormill::consensus::voters::{EARLY_VOTERS, quorum};
-use rumormill::protocol::Protocol;
+use rumormill::protocol::{Protocol, RunState};
 use serde::{Deserialize, Serialize};
 
 use crate::console::span;
 use crate::daemon::peers::names::Names;
-use crate::daemon::report::api::MemberLine;
 use crate::storage::identity::name_of;
 
 /// The file of a data directory that has the [`MemberLine`]s of the last checkpoint.
@@ -32,6 +31,68 @@ pub struct Contribution {
     /// The number of rounds in which its record was left out.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub rounds_left_out: Option<u64>,
+}
+
+/// What a node knows about a member of the run.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub struct MemberLine {
+    /// Its names, and what it has given.
+    #[serde(flatten)]
+    pub own: Contribution,
+    /// Whether it is the node that tells this.
+    #[serde(default)]
+    pub is_here: bool,
+    /// Whether it is a neighbor now.
+    pub connected: bool,
+    /// The weight of its records in the last rounds, relative to the mean over all members. It is zero
+    /// while there is a `reason`.
+    pub weight: Option<f64>,
+    /// Why its records have no weight now, as the rest of a sentence after "because".
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub reason: Option<String>,
+    /// Mean trust in the rounds closed here, in [−1, 1]; `None` if the aggregation rule does not compare members.
+    pub trust: Option<f64>,
+    /// Correlation of its bytes with their repetitions by auditors; `None` while there are too few.
+    pub audit_score: Option<f64>,
+    /// Whether it is suspected after audits, which do not suffice to exclude it. Meanwhile, its records have no
+    /// weight.
+    pub suspected: bool,
+    /// The first round in which its records do not count, if it is excluded.
+    pub excluded_from_round: Option<u64>,
+    /// Why it is excluded.
+    pub cause: Option<Cause>,
+}
+
+/// Why a member is excluded.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum Cause {
+    /// Its bytes do not match what auditors measured for the same slots.
+    Audits,
+    /// It signed two statements that cannot both be honest.
+    Equivocation,
+}
+
+rumormill::base::named!(Cause, "cause");
+
+impl Cause {
+    /// Why a member is excluded, if it is.
+    pub(crate) fn of(state: &RunState, origin: Origin) -> Option<Cause> {
+        if state.failed_audits().contains_key(&origin) {
+            return Some(Cause::Audits);
+        }
+        state.excluded().contains_key(&origin).then_some(Cause::Equivocation)
+    }
+
+    /// The rest of a sentence after "because".
+    pub(crate) fn reason(self) -> &'static str {
+        match self {
+            Cause::Audits => "it is excluded for good, after audits have found false values",
+            Cause::Equivocation => {
+                "it is excluded for good, after it has signed contradicting messages"
+            }
+        }
+    }
 }
 
 /// What each member has given, in the order of the roster.

@@ -9,8 +9,9 @@ use prometheus_client::metrics::gauge::{ConstGauge, Gauge};
 use prometheus_client::metrics::info::Info;
 use prometheus_client::registry::Registry;
 
-use crate::daemon::report::api::{MemberLine, Status};
-use crate::daemon::report::history::Point;
+use crate::daemon::report::members::MemberLine;
+use crate::daemon::report::point::Point;
+use crate::daemon::report::status::Status;
 
 type Labels = Vec<(&'static str, String)>;
 
@@ -162,8 +163,7 @@ mod tests {
                         # TYPE a_loss gauge\na_loss 2\n";
         assert_eq!(plain(text), expected);
     }
-    use crate::daemon::report::api::Cause;
-    use crate::daemon::report::members::Contribution;
+    use crate::daemon::report::members::{Cause, Contribution};
 
     #[test]
     fn the_page_says_who_is_excluded_and_why() {

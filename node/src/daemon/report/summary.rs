@@ -7,8 +7,8 @@ use rumormill::subspace::projected_gradient::Gradient;
 use serde::{Deserialize, Serialize};
 
 use crate::daemon::report::findings::FindingLine;
-use crate::daemon::report::history::Point;
 use crate::daemon::report::members::Contribution;
+use crate::daemon::report::point::Point;
 use crate::daemon::report::treatment::Treatment;
 use crate::storage::identity::name_of;
 

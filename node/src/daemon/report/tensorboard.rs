@@ -6,7 +6,7 @@
 use std::path::{Path, PathBuf};
 use std::time::{SystemTime, UNIX_EPOCH};
 
-use crate::daemon::report::history::Point;
+use crate::daemon::report::point::Point;
 
 /// The name of a new event file. TensorBoard knows such files by their names.
 pub(crate) fn new_file(folder: &Path) -> PathBuf {

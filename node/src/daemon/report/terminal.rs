@@ -16,9 +16,10 @@ use tokio::runtime::Handle as Runtime;
 use crate::console::{span, subject};
 use crate::daemon::report::api::Handle;
 use crate::daemon::report::curve::bounds;
-use crate::daemon::report::history::Point;
+use crate::daemon::report::measure::{Measure, Panel};
 use crate::daemon::report::page;
-use crate::daemon::report::view::{Measure, MemberState, MemberView, Panel, RunView};
+use crate::daemon::report::point::Point;
+use crate::daemon::report::view::{MemberState, MemberView, RunView};
 use crate::storage::identity::ending;
 
 /// Time between two looks at the node.

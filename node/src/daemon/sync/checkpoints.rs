@@ -9,7 +9,8 @@ use rumormill::protocol::message::Part;
 use tracing::warn;
 
 use crate::daemon::compute::trainer::Trainer;
-use crate::daemon::sync::{Checkpoints, DiskResult, NamedModel, StateSync, download};
+use crate::daemon::sync::download;
+use crate::daemon::sync::state::{Checkpoints, DiskResult, NamedModel, StateSync};
 use crate::storage::checkpoint::CheckpointId;
 use crate::storage::disk::Disk;
 

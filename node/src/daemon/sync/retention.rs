@@ -14,7 +14,8 @@ use rumormill::run::manifest::Manifest;
 use rumormill::sparse::update::SENDERS_MAX;
 use tracing::{debug, warn};
 
-use crate::daemon::sync::{DiskResult, StateSync, download};
+use crate::daemon::sync::download;
+use crate::daemon::sync::state::{DiskResult, StateSync};
 use crate::storage::disk::Disk;
 use crate::storage::log::Store;
 

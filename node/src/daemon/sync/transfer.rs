@@ -13,7 +13,7 @@ use rumormill::run::manifest::Manifest;
 use tracing::{debug, info, warn};
 
 use crate::daemon::sync::download::{self, Fetch, Fetching};
-use crate::daemon::sync::{Checkpoints, DiskResult, Failed, Next, StateSync};
+use crate::daemon::sync::state::{Checkpoints, DiskResult, Failed, Next, StateSync};
 use crate::net::{Network, RequestId, ResponseToken};
 use crate::storage::disk::Disk;
 use crate::storage::identity::name_of;

@@ -15,7 +15,7 @@ use crate::console::{confirm, usage};
 use crate::daemon::runtime;
 use crate::member::destination::Destination;
 use crate::member::directory::{check_ticket, home};
-use crate::member::launch::Launch;
+use crate::member::plan::Launch;
 use crate::member::project::{HASH_DIGITS, folder_in, shown};
 use crate::project::changes::Changes;
 use crate::project::listing::PIECE_LEN;

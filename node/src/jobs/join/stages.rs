@@ -13,7 +13,7 @@ use crate::console::confirm;
 use crate::daemon::runtime;
 use crate::driver::Remote;
 use crate::member::destination::{Destination, TELLING_WAIT};
-use crate::member::launch::Launch;
+use crate::member::plan::Launch;
 use crate::script::tail::Tail;
 use crate::storage::file::{oldest, write_atomically};
 use crate::storage::identity::random_bytes;

@@ -5,8 +5,8 @@ use rumormill::run::failure::Failure;
 use rumormill_topology::Topology;
 use serde::Serialize;
 
+use crate::daemon::report::measure::Measure;
 use crate::daemon::report::summary::{NodeSummary, Passes, RunLength, SparsePace};
-use crate::daemon::report::view::Measure;
 use crate::jobs::local::args::LocalArgs;
 use crate::jobs::local::verdict::Verdict;
 use crate::member::save::report_failure;

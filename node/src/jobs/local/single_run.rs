@@ -17,7 +17,7 @@ use super::results::{Ended, Results, write_files};
 use super::tasks::tasks;
 use super::verdict::Verdict;
 use super::{own_rows, processes};
-use crate::daemon::report::view::Measure;
+use crate::daemon::report::measure::Measure;
 use crate::driver::Remote;
 use crate::storage::identity::Identity;
 use crate::verdict::criterion::Scale;

@@ -14,6 +14,7 @@ use super::links;
 use super::plan::LocalPlan;
 use super::results::Results;
 use crate::config::amount::Bytes;
+use crate::config::cost::Limits;
 use crate::config::fault::{Lab, sends_too_much};
 use crate::config::prepared::{Prepared, round_s};
 use crate::console::span;
@@ -24,7 +25,9 @@ use crate::daemon::report::api::Handle;
 use crate::daemon::report::history::HistoryFiles;
 use crate::daemon::report::status_report::StatusReport;
 use crate::daemon::report::summary::NodeSummary;
-use crate::daemon::setup::{NetworkSource, NodeEnd, Setup};
+use crate::daemon::setup::{
+    Connections, Lifetime, NetworkSource, NodeEnd, Reporting, Setup, Storage,
+};
 use crate::driver::Remote;
 use crate::jobs::local::args::{identity, network};
 use crate::member::running::{AbortOnDrop, join_all, run_nodes};
@@ -42,12 +45,12 @@ struct Nodes {
 
 impl Nodes {
     /// Each node has its own copy of the prepared run, and its `kept` network if there is one.
-    /// `complete` adds to each setup what the command needs.
+    /// `complete` adds to the reporting of each node what the command needs.
     async fn start(
         plan: &LocalPlan,
         members: Vec<Prepared>,
         kept: Vec<IdleNetwork>,
-        mut complete: impl FnMut(&mut Setup),
+        mut complete: impl FnMut(&mut Reporting),
     ) -> Result<Nodes> {
         let LocalPlan { args, topology, .. } = plan;
         let nodes = topology.node_count();
@@ -73,21 +76,33 @@ impl Nodes {
             // The others are known once they listen.
             let neighbors = Peering::Only(BTreeMap::new());
             let computes = prepared.task.script().is_none();
-            let mut setup = Setup {
-                // The supervisor keeps `--timeout`.
-                timeout: plan.default_timeout_s().map(Duration::from_secs_f64),
+            let mut reporting = Reporting {
+                history: (index == honest[0]).then(HistoryFiles::default),
+                gradient_s: computes.then(|| round_s(&prepared.spec, prepared.measuring_s, nodes)),
+                ..Reporting::default()
+            };
+            complete(&mut reporting);
+            let setup = Setup {
+                identity: identity(args.run.seed(), index),
+                config,
                 lab: fault.map(|fault| Lab {
                     fault: Some(fault),
                     own_attack: plan.own_attacks.get(&index).cloned(),
                     crowds: Arc::clone(&crowds),
                     ..Lab::new(&prepared, colluders.clone())
                 }),
+                training: prepared.into(),
+                connections: Connections { network, neighbors, inviter: None, name: None },
+                storage: Storage::default(),
+                lifetime: Lifetime {
+                    // The supervisor keeps `--timeout`.
+                    timeout: plan.default_timeout_s().map(Duration::from_secs_f64),
+                    ..Lifetime::default()
+                },
+                reporting,
+                limits: Limits::default(),
                 emulation,
-                follows_history: index == honest[0],
-                gradient_s: computes.then(|| round_s(&prepared.spec, prepared.measuring_s, nodes)),
-                ..Setup::new(prepared, identity(args.run.seed(), index), config, network, neighbors)
             };
-            complete(&mut setup);
             let (mut daemon, handle) = Daemon::new(setup)?;
             addresses.push(daemon.listening().await);
             daemons.push(daemon);
@@ -125,11 +140,11 @@ pub(super) async fn tasks(
     });
     let sessions =
         Vec::from_iter(members.iter().filter_map(|member| member.task.script().cloned()));
-    let complete = |setup: &mut Setup| {
-        setup.wait = Some(remote.wait.clone());
-        if setup.follows_history {
-            setup.on_model = on_model.take();
-            setup.history_files = HistoryFiles {
+    let complete = |reporting: &mut Reporting| {
+        reporting.wait = Some(remote.wait.clone());
+        if let Some(history) = &mut reporting.history {
+            reporting.on_model = on_model.take();
+            *history = HistoryFiles {
                 metrics: results.and_then(|results| Some(results.path()?.join("metrics.jsonl"))),
                 tensorboard: args.show.curves(&curves),
             };

@@ -21,11 +21,12 @@ use crate::config::own_rows::FoundersRows;
 use crate::console::Unreachable;
 use crate::daemon::peers::private_runs::{refusal, tell_refused};
 use crate::daemon::peers::tell_no_hole;
-use crate::daemon::report::api::{self, Answer, Call, Handle, ProgressUpdate};
+use crate::daemon::report::api::{self, Answer, Call, Handle};
+use crate::daemon::report::reports::ProgressUpdate;
 use crate::driver::Remote;
 use crate::member::directory::home;
 use crate::member::launch::OnStarted;
-use crate::member::options::{Options, network_config};
+use crate::member::options::Options;
 use crate::member::running::AbortOnDrop;
 use crate::member::visit::REQUEST_LEN_MAX;
 use crate::net::{Network, NetworkConfig, NetworkEvent};
@@ -106,11 +107,10 @@ impl Gathering {
         remote: &Remote,
     ) -> Result<Option<FoundersRows>> {
         let _lock = DirectoryLock::acquire(directory)?;
-        let mut part = Participation::default();
-        options.part.put_into(&mut part);
+        let settings = options.settings(Participation::default());
         let config = NetworkConfig {
             request_len_max: REQUEST_LEN_MAX,
-            ..network_config(options, None, &part, &[], directory)?
+            ..settings.network_config(None, &[], directory)?
         };
         let mut network = Network::new(Identity::load_or_create(directory)?.to_keypair(), config)?;
         let ((stop, _), (commands, mut calls), (progress, watcher)) =

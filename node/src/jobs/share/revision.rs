@@ -16,7 +16,7 @@ use crate::config::run_file::RunFile;
 use crate::config::script::{check_sizes, next_manifest};
 use crate::console::confirm;
 use crate::member::command_line::is_in_background;
-use crate::member::launch::Launch;
+use crate::member::plan::Launch;
 use crate::member::project::held;
 use crate::project::changes::Changes;
 use crate::script::Session;

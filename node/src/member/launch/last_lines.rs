@@ -6,9 +6,9 @@ use anyhow::Result;
 
 use crate::console::Unreachable;
 use crate::daemon::error::TWO_HISTORIES;
+use crate::daemon::report::measure::Measure;
 use crate::daemon::report::members;
 use crate::daemon::report::summary::NodeSummary;
-use crate::daemon::report::view::Measure;
 use crate::daemon::setup::{Ending, NodeEnd};
 use crate::member::options::Options;
 use crate::member::save::report_failure;

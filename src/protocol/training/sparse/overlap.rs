@@ -52,7 +52,7 @@ fn is_burst(steps: u64, plan: &Plan) -> bool {
 
 /// Whether all other scripts are far behind this one, so that their learning rates may be much higher.
 fn leads_all(agreed: Agreed<'_>, me: Origin) -> bool {
-    let done = |origin: Origin| agreed.member(origin).progress.map_or(0, |own| own.done);
+    let done = |origin: Origin| agreed.member(origin).progress.map_or(0, |progress| progress.done);
     let members = agreed.state.roster().ids().map(|(origin, _)| origin);
     let mut others = members.filter(|origin| *origin != me);
     others.all(|other| f64::from(done(other)) < BEHIND * BEHIND * f64::from(done(me)))
@@ -80,8 +80,8 @@ impl Overlap {
             let member = agreed.member(origin);
             member
                 .progress
-                .filter(|own| own.done > 0)
-                .map_or(step - f64::from(member.lag), |own| own.done.into())
+                .filter(|progress| progress.done > 0)
+                .map_or(step - f64::from(member.lag), |progress| progress.done.into())
                 / step
         };
         let counts = |origin: &Origin| {

@@ -182,7 +182,7 @@ impl Decided<'_> {
         // A script that begins anew has its old steps in its lag.
         let stated =
             self.agreed.member(origin).progress.filter(|own| own.phase == 0 && own.done > 0);
-        stated.map_or(self.lag(origin).into(), |own| step - f64::from(own.done))
+        stated.map_or(self.lag(origin).into(), |progress| step - f64::from(progress.done))
     }
 }
 

@@ -30,7 +30,7 @@ pub(crate) struct Launch {
     pub is_new: bool,
     /// Whether the node has come to a creator that was there. Then it does not wait for founders while that is away.
     pub is_guest: bool,
-    /// See [`Config::awaited`].
+    /// See [`Config::awaited`](rumormill::protocol::Config::awaited).
     pub awaited: Option<(usize, Time)>,
 }
 
@@ -61,6 +61,11 @@ impl Launch {
         }
         let file = RunFile::read(&newest.join("run.toml"))?;
         Ok(Some(Launch::in_directory(file, newest)))
+    }
+
+    /// Whether a node that `stays` has no script in a run of scripts. It only votes and relays then.
+    pub(crate) fn only_serves(&self, stays: bool) -> bool {
+        stays && self.file.run.has_scripts() && self.file.node.inputs.session.is_none()
     }
 
     /// A node of this run with this data directory.

@@ -5,16 +5,16 @@ use std::path::Path;
 use anyhow::Result;
 use rumormill::protocol::LogSource;
 
-use super::plan::Launch;
 use crate::config::data_files;
 use crate::config::language::look_for;
 use crate::config::prepared::Prepared;
 use crate::config::run_file::RunFile;
 use crate::config::script::FIXED_NAME;
 use crate::member::directory::{check_owner, check_run_file, keep_run_file, share_data};
-use crate::member::options::Options;
+use crate::member::plan::Launch;
 use crate::member::replay::Replayed;
 use crate::member::rows;
+use crate::member::settings::Recovery;
 use crate::script::Session;
 use crate::storage::file::write_atomically_with;
 use crate::storage::identity::Identity;
@@ -37,12 +37,12 @@ pub(super) fn open_log(
     file: &RunFile,
     identity: &Identity,
     sync: Sync,
-    args: &Options,
+    recovery: Recovery,
 ) -> Result<OpenLog> {
     let run = file.run.run_id();
     if !directory.join(LOG_NAME).exists() {
         check_run_file(directory, file)?;
-    } else if args.rejoin {
+    } else if recovery.rejoin {
         check_run_file(directory, file)?;
         let aside = restored::set_history_aside(directory)?;
         tracing::warn!(
@@ -52,11 +52,11 @@ pub(super) fn open_log(
     }
     let instance = restored::note(directory);
     let source = match &instance {
-        _ if args.rejoin => LogSource::Dropped,
+        _ if recovery.rejoin => LogSource::Dropped,
         Some(note) if note.is_copy => LogSource::Copy,
         _ => LogSource::Own,
     };
-    if args.repair
+    if recovery.repair
         && let Err(error) = Replayed::read(directory, false)
         && let Some(ResumeError::Records { height, offset }) = error.downcast_ref()
     {
@@ -67,7 +67,7 @@ pub(super) fn open_log(
         );
     }
     let (store, entries) = match Store::open(directory, run, sync) {
-        Err(StoreError::Damaged { path, offset, problem }) if args.repair => {
+        Err(StoreError::Damaged { path, offset, problem }) if recovery.repair => {
             let copy = log::cut_off(&path, offset)?;
             tracing::warn!(
                 "{} was damaged at byte {offset} ({problem}): the rest is dropped and fetched from \
@@ -85,7 +85,7 @@ pub(super) fn open_log(
 }
 
 /// Keeps the tensors that only exports need. A script that changes them writes them anew at its end.
-pub(super) fn keep_fixed(session: &Session, directory: &Path) -> Result<()> {
+pub(crate) fn keep_fixed(session: &Session, directory: &Path) -> Result<()> {
     let Some(fixed) = &session.fixed else { return Ok(()) };
     write_atomically_with(&directory.join(FIXED_NAME), |file| {
         Ok(std::io::copy(&mut std::fs::File::open(fixed)?, file).map(drop)?)

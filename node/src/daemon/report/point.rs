@@ -1,0 +1,43 @@
+//! One measurement of the model while it trains.
+
+use serde::{Deserialize, Serialize};
+
+/// A measurement of the model. The names are those that tools for curves expect. If a run learns from rewards, the accuracy
+/// is the mean reward, and the losses are its negative.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Serialize, Deserialize)]
+pub struct Point {
+    /// Rounds closed.
+    pub step: u64,
+    /// Seconds since the node was started.
+    pub seconds: f64,
+    /// Mean loss over some training rows.
+    #[serde(rename = "train/loss")]
+    pub train_loss: f64,
+    /// Mean loss over the held-out rows.
+    #[serde(rename = "eval/loss")]
+    pub loss: f64,
+    /// Share of the held-out rows that are classified correctly. A black box has NaN, which files leave out.
+    #[serde(rename = "eval/accuracy", default = "no_accuracy", skip_serializing_if = "is_nan")]
+    pub accuracy: f64,
+    /// The calls of a black box by all members.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub calls: Option<u64>,
+    /// Its pairs of calls that were dropped on this machine.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub dropped_pairs: Option<u64>,
+    /// Bytes of frames sent.
+    pub bytes_sent: u64,
+    /// Bytes of frames received.
+    pub bytes_received: u64,
+    /// Whether the run was finished.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub finished: bool,
+}
+
+fn no_accuracy() -> f64 {
+    f64::NAN
+}
+
+fn is_nan(value: &f64) -> bool {
+    value.is_nan()
+}

@@ -1,0 +1,10 @@
+//! The types with which a Rust program embeds a node. The crate's front page describes them.
+
+mod blocking;
+mod node;
+mod run;
+mod start;
+mod task;
+
+pub use node::{Node, Progress};
+pub use run::Run;

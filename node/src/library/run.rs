@@ -1,0 +1,144 @@
+//! A member's place in a run, before its node starts.
+
+use std::path::{Path, PathBuf};
+
+use rumormill::protocol::message::{Request, Response};
+use rumormill::run::manifest::{Founders, Manifest};
+
+use super::blocking::{blocking, typed};
+use crate::config::node_settings::NodeSettings;
+use crate::config::run_file::RunFile;
+use crate::config::ticket::TicketLine;
+use crate::error::Error;
+use crate::loss::{self, Loss};
+use crate::member::builder::Creation;
+use crate::member::destination::Destination;
+use crate::member::directory::{check_ticket, saved_ticket};
+use crate::member::next_run::early_s;
+use crate::member::plan::Launch;
+use crate::storage::identity::Identity;
+
+/// The most nodes that a run can wait for at its start.
+const FOUNDERS_MAX: u16 = 128;
+
+/// A training job, as one member has it: its settings, its initial weights, and the right to take part.
+///
+/// The first member [creates](Run::spsa) it, and the others [join](Run::join). After a restart,
+/// each member [opens](Run::open) it again. One value starts one node.
+pub struct Run {
+    /// Its directory is empty until one is chosen.
+    pub(super) plan: Launch,
+    pub(super) creation: Option<Creation>,
+}
+
+impl Run {
+    /// Creates a run that trains with SPSA for at least this number of `rounds`.
+    ///
+    /// The run starts when this number of `members` is there, from 1 to 128. More can join later.
+    /// With four or more, MoNNA leaves out members that send false gradients.
+    ///
+    /// In a round, each member probes for about 50 ms, and for longer if its loss or its links are
+    /// slow. This function calls the loss up to about 6,000 times, to find the width of the probes
+    /// and a first learning rate.
+    ///
+    /// # Errors
+    /// [`Error::Invalid`], [`Error::NotFinite`], [`Error::NotRepeatable`] or [`Error::Panicked`].
+    pub async fn spsa(loss: impl Loss, members: usize, rounds: u64) -> Result<Run, Error> {
+        let founders = u16::try_from(members).unwrap_or(u16::MAX);
+        if !(1..=FOUNDERS_MAX).contains(&founders) {
+            return Err(Error::Invalid(format!(
+                "a run starts with 1 to {FOUNDERS_MAX} members, not with {members}"
+            )));
+        }
+        let prepared =
+            blocking(move || loss::new_run(Box::new(loss), Founders::Minimum(founders), rounds))
+                .await?;
+        let run_key = Identity::generate();
+        let manifest = Manifest {
+            key: Some(run_key.node_id()),
+            early_s: early_s(founders),
+            ..prepared.manifest
+        };
+        Ok(Run {
+            plan: plan_of(manifest),
+            creation: Some(Creation { run_key, base: prepared.task.base }),
+        })
+    }
+
+    /// Fetches a run from the node that made this [ticket](crate::Node::ticket).
+    ///
+    /// # Errors
+    /// [`Error::Invalid`] if the ticket is incomplete, or is for a run of the `rumormill` command.
+    /// [`Error::Unreachable`] if that node does not answer for 20 s, and [`Error::Refused`]
+    /// if it does not accept the ticket.
+    pub async fn join(ticket: &str) -> Result<Run, Error> {
+        let ticket = TicketLine::parse(&TicketLine::found_in(ticket))
+            .map_err(|error| typed(error, Error::Invalid))?;
+        let plan = fetch(ticket).await.map_err(|error| typed(error, Error::Refused))?;
+        Ok(Run { plan, creation: None })
+    }
+
+    /// Opens the run of a [data directory](crate::NodeBuilder::data_dir), or returns `None` if it has none.
+    ///
+    /// Its node goes on where it has stopped, also after a crash. It needs no ticket, and uses this directory.
+    ///
+    /// # Errors
+    /// [`Error::Storage`] if the files cannot be read, and [`Error::Invalid`] if they are those of
+    /// a run of the `rumormill` command.
+    pub fn open(data_dir: impl AsRef<Path>) -> Result<Option<Run>, Error> {
+        let plan = read(data_dir.as_ref()).map_err(|error| typed(error, Error::Storage))?;
+        Ok(plan.map(|plan| Run { plan, creation: None }))
+    }
+
+    /// Whether this member has created the run. Only its node makes tickets.
+    pub fn is_creator(&self) -> bool {
+        self.plan.ticket.is_none()
+    }
+}
+
+/// The run's secrets stay out of logs.
+impl std::fmt::Debug for Run {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_tuple("Run").field(&self.plan.file.run.run_id().short()).finish()
+    }
+}
+
+fn plan_of(manifest: Manifest) -> Launch {
+    let file = RunFile { run: manifest, node: NodeSettings::default(), faults: None };
+    Launch::in_directory(file, PathBuf::new())
+}
+
+async fn fetch(ticket: TicketLine) -> anyhow::Result<Launch> {
+    let destination = Destination { addresses: ticket.addresses.clone(), ticket: Some(ticket) };
+    let mut visit = destination.visit()?;
+    let Response::Manifest(manifest) = visit.ask(&Request::Manifest).await? else {
+        return Err(of_a_command().into());
+    };
+    manifest.check()?;
+    if !loss::is_run_of_a_loss(&manifest) {
+        return Err(of_a_command().into());
+    }
+    check_ticket(destination.ticket.as_ref(), &manifest)?;
+    let base = visit.download_base(&manifest).await?;
+    visit.leave().await;
+    Ok(Launch { base: Some(base), ticket: destination.ticket, ..plan_of(*manifest) })
+}
+
+fn read(directory: &Path) -> anyhow::Result<Option<Launch>> {
+    let path = directory.join("run.toml");
+    if !path.exists() {
+        return Ok(None);
+    }
+    let file = RunFile::read(&path)?;
+    if !loss::is_run_of_a_loss(&file.run) {
+        return Err(of_a_command().into());
+    }
+    let ticket = saved_ticket(directory)?;
+    Ok(Some(Launch { ticket, ..Launch::in_directory(file, directory.to_owned()) }))
+}
+
+fn of_a_command() -> Error {
+    Error::Invalid(
+        "this run trains no loss of a Rust program; take part with the `rumormill` command".into(),
+    )
+}

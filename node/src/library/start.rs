@@ -1,0 +1,233 @@
+//! The settings that a Rust program can choose for its node, and the node's start.
+
+use std::path::PathBuf;
+use std::sync::Arc;
+
+use anyhow::Context;
+use libp2p::Multiaddr;
+use rumormill::consensus::ticket::Terms;
+use rumormill::run::failure::Failure;
+use tempfile::TempDir;
+use tokio::sync::{oneshot, watch};
+
+use super::blocking::{blocking, typed};
+use super::node::{Invitation, Node, Outcome};
+use super::run::Run;
+use super::task::Task;
+use crate::config::address;
+use crate::config::node_settings::{ANY, Participation};
+use crate::daemon::Daemon;
+use crate::daemon::compute::{FinalModel, OnModel};
+use crate::daemon::setup::Reporting;
+use crate::error::Error;
+use crate::loss::{Loss, LossObjective};
+use crate::member::builder::{Embedding, NodeBuilder, OpenNode};
+use crate::member::settings::Settings;
+use crate::member::tickets;
+use crate::net::{Reach, reach};
+use crate::storage::identity::DirectoryLock;
+use crate::storage::log::Sync;
+use crate::storage::run_key::RunKey;
+
+/// The number of nodes that a ticket admits.
+const TICKET_USES: u16 = 128;
+
+const OTHER_HISTORY: &str = "other members have another history of this run, most likely because a data directory was \
+    restored from a backup; join again with an empty one";
+
+impl Node {
+    /// Begins the settings of a node that trains this run with this loss.
+    pub fn builder(run: Run, loss: impl Loss) -> NodeBuilder {
+        // The port of QUIC would stay in use for a moment after the node is dropped.
+        let tcp = ANY.iter().filter(|address| address.contains("/tcp/"));
+        let listen = tcp.filter_map(|address| address.parse().ok()).collect();
+        let part = Participation { listen, mdns: false, ..Participation::default() };
+        let mut settings = Settings { part, ..Settings::default() };
+        settings
+            .discovery
+            .peers
+            .extend(run.plan.ticket.iter().flat_map(|ticket| ticket.addresses.clone()));
+        let embedding =
+            Embedding { loss: Some(Box::new(loss)), creation: run.creation, mistake: None };
+        NodeBuilder { embedding, ..NodeBuilder::new(run.plan, settings) }
+    }
+}
+
+impl NodeBuilder {
+    /// Keeps the node's key, its log and its checkpoints in this directory, which is created if
+    /// needed. [`Run::open`] goes on from there. Each node needs its own.
+    pub fn data_dir(mut self, directory: impl Into<PathBuf>) -> NodeBuilder {
+        self.plan.directory = directory.into();
+        self
+    }
+
+    /// Listens only on this address, such as `0.0.0.0:4001`. Port 0 is a free one, which the data
+    /// directory keeps. With `127.0.0.1:0`, only nodes on this machine reach it.
+    pub fn listen(mut self, address: &str) -> NodeBuilder {
+        self.settings.part.listen = self.parsed(address, address::parse_listen);
+        self
+    }
+
+    /// Tells others to reach the node at this `HOST:PORT`, such as a forwarded port or a cloud's public address.
+    pub fn announce(mut self, address: &str) -> NodeBuilder {
+        let address = self.parsed(address, address::parse);
+        self.settings.discovery.announce.extend(address);
+        self
+    }
+
+    /// Lets others reach a node behind a router through this relay, whose address `rumormill relay`
+    /// prints. Members then also try hole punching and UPnP.
+    pub fn relay(mut self, address: &str) -> NodeBuilder {
+        let address = self.parsed(address, address::parse);
+        self.settings.part.relays.extend(address);
+        self
+    }
+
+    /// Keeps the node running after the run's end, until it is stopped or dropped. Members that
+    /// were away can then still fetch the final weights. [`Node::finished`] does not wait for that.
+    pub fn stay(mut self, stay: bool) -> NodeBuilder {
+        self.settings.stay = stay;
+        self
+    }
+
+    /// Lets the creator of a small run go on after a restart, although no other member answers.
+    /// Use it only if the data directory is not an old copy.
+    pub fn alone(mut self, alone: bool) -> NodeBuilder {
+        self.settings.recovery.alone = alone;
+        self
+    }
+
+    /// Cuts the log off where it is damaged, and fetches the rest from the other members.
+    pub fn repair(mut self, repair: bool) -> NodeBuilder {
+        self.settings.recovery.repair = repair;
+        self
+    }
+
+    /// Compares the loss with that of the run, opens the port, and starts to train.
+    ///
+    /// # Errors
+    /// [`Error::OtherSize`], [`Error::OtherRows`] or [`Error::OtherLoss`] if the loss is not that of
+    /// the run's creator. [`Error::Network`] and [`Error::Storage`] name a port or a file. It also
+    /// has the errors of [`Run::spsa`].
+    ///
+    /// # Panics
+    /// Outside of a tokio runtime with I/O and time enabled.
+    pub async fn start(mut self) -> Result<Node, Error> {
+        if let Some(mistake) = self.embedding.mistake.take() {
+            return Err(mistake);
+        }
+        let Settings { part, discovery, .. } = &mut self.settings;
+        // A library does not open ports of the router unasked.
+        part.nat = !part.relays.is_empty()
+            || discovery.peers.iter().any(|peer| reach(peer) == Reach::Relayed);
+        blocking(move || self.spawn().map_err(|error| typed(error, Error::Storage))).await
+    }
+
+    /// The address in a text, or none after a mistake.
+    fn parsed(
+        &mut self,
+        text: &str,
+        parse: fn(&str) -> Result<Multiaddr, String>,
+    ) -> Vec<Multiaddr> {
+        let note = |problem| {
+            self.embedding.mistake.get_or_insert(Error::Invalid(format!(
+                "the address {text:?} is invalid: {problem}"
+            )));
+        };
+        Vec::from_iter(parse(text).map_err(note))
+    }
+
+    fn spawn(mut self) -> anyhow::Result<Node> {
+        let mut temporary = None;
+        if self.plan.directory.as_os_str().is_empty() {
+            let folder = tempfile::Builder::new().prefix("rumormill-").tempdir();
+            let folder =
+                folder.context("cannot create a temporary directory; name one with --data-dir")?;
+            self.plan.directory = temporary.insert(folder).path().to_owned();
+            // Nobody goes on from there after a power failure.
+            self.settings.part.sync = Sync::Votes;
+        }
+        let directory = self.plan.directory.clone();
+        self.plan.run_path = Some(directory.join("run.toml"));
+        let run = self.plan.file.run.ticket_id();
+        let has_relay = !self.settings.part.relays.is_empty();
+        let (outcome_sender, outcome) = watch::channel(None);
+        let (on_model, model) = hand_over(self.settings.stay.then(|| outcome_sender.clone()));
+
+        let (loaded, objective) = self.load()?;
+        let objective = objective.context("a node of the library has a loss")?;
+        let inviter = loaded.identity.peer_id();
+        let reporting = Reporting { on_model: Some(on_model), ..Reporting::default() };
+        let opened = loaded.open(None, reporting);
+        objective.works()?;
+        let OpenNode { daemon, handle, run_key, lock } = opened?;
+        let secret = |key: &RunKey| {
+            tickets::secret(&run, &key.keys, Terms::lasting(TICKET_USES), &directory)
+        };
+        let secret = run_key.as_ref().map(secret).transpose()?;
+        let invitation = secret.map(|secret| Invitation { run, inviter, secret, has_relay });
+
+        let running = Running { daemon, _run_key: run_key, _lock: lock, _temporary: temporary };
+        let trained = Arc::clone(&objective);
+        let task = Task::spawn(async move {
+            let outcome = running.run(&trained, model).await;
+            outcome_sender.send_replace(Some(outcome));
+        });
+        Ok(Node { handle, objective, invitation, outcome, _task: task })
+    }
+}
+
+/// What takes the final model from the trainer. A node that stays also passes it on `at_once`.
+fn hand_over(
+    at_once: Option<watch::Sender<Option<Outcome>>>,
+) -> (OnModel, oneshot::Receiver<Outcome>) {
+    let (sender, receiver) = oneshot::channel();
+    let on_model = move |model: FinalModel<'_>| {
+        let outcome = outcome_of(&model);
+        if model.is_finished
+            && let Some(at_once) = at_once
+        {
+            at_once.send_replace(Some(outcome.clone()));
+        }
+        let _ = sender.send(outcome);
+    };
+    (Box::new(on_model), receiver)
+}
+
+fn outcome_of(model: &FinalModel<'_>) -> Outcome {
+    let weights = model.state.to_weights();
+    let reason = match model.failure {
+        Some(Failure::WorseThanBase { before, after }) => format!("the loss rose from {before:.4} to {after:.4}"),
+        Some(_) => "the loss of the final weights is not finite".into(),
+        None if model.is_finished && model.state.is_out_of_range() => {
+            "a weight has outgrown its range; scale the model so that its weights are near 1, or bound the loss from below".into()
+        }
+        None => return Ok(weights),
+    };
+    Err(Error::TrainingFailed { reason, weights })
+}
+
+/// A daemon, and what must outlast it. The fields are dropped in this order.
+struct Running {
+    daemon: Daemon,
+    _run_key: Option<RunKey>,
+    _lock: DirectoryLock,
+    _temporary: Option<TempDir>,
+}
+
+impl Running {
+    async fn run(self, objective: &LossObjective, model: oneshot::Receiver<Outcome>) -> Outcome {
+        let end = self.daemon.run().await;
+        objective.works()?;
+        let end = end.map_err(|error| typed(error.into(), Error::Storage))?;
+        if let Some(refusal) = end.refusal {
+            return Err(Error::Refused(format!(
+                "{refusal}; ask the run's creator for a new ticket"
+            )));
+        }
+        if !end.status_report.status.differing.is_empty() {
+            return Err(Error::Storage(OTHER_HISTORY.into()));
+        }
+        model.await.unwrap_or_else(|_| Err(Error::Aborted("its trainer has ended".into())))
+    }
+}

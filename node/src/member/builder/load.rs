@@ -1,0 +1,123 @@
+//! The first half of a node's start: it takes its data directory, and loads its model and its data.
+
+use std::sync::Arc;
+
+use anyhow::{Result, ensure};
+use rumormill::base::id::Height;
+use rumormill::model::objective::Split;
+use rumormill::model::params::State;
+use rumormill::protocol::message::Part;
+
+use super::open::LoadedNode;
+use crate::config::prepared::{Prepared, cores};
+use crate::config::task::LearnerKind;
+use crate::daemon::sync::download;
+use crate::error::Error;
+use crate::loss::{self, Loss, LossObjective};
+use crate::member::directory::{check_run_file, keep_base};
+use crate::member::plan::Launch;
+use crate::member::rows;
+use crate::member::settings::Settings;
+use crate::script::Session;
+use crate::storage::file::{make_private, remove_parts};
+use crate::storage::identity::{DirectoryLock, Identity};
+use crate::storage::{checkpoint, run_key};
+
+const ONLY_FOR_ITS_PROGRAM: &str = "this run trains the loss of a Rust program, so only that program can take part; ask the run's creator for it";
+
+/// The settings of a node before its start. [`Node::builder`](crate::Node::builder) makes one.
+///
+/// By default, the node listens on a free TCP port of all interfaces, and keeps its files in a
+/// temporary directory. It contacts only the members of its run.
+#[must_use = "a node trains only after `start`"]
+#[derive(derive_more::Debug)]
+pub struct NodeBuilder {
+    #[debug(skip)]
+    pub(crate) plan: Launch,
+    pub(crate) settings: Settings,
+    /// What only a node of the library has.
+    #[debug(skip)]
+    pub(crate) embedding: Embedding,
+}
+
+/// What a Rust program gives its node.
+#[derive(Default)]
+pub(crate) struct Embedding {
+    /// What the node trains, instead of the model and the data that a run file names.
+    pub(crate) loss: Option<Box<dyn Loss>>,
+    pub(crate) creation: Option<Creation>,
+    /// The first setting that was invalid.
+    pub(crate) mistake: Option<Error>,
+}
+
+/// What the creator of a new run still has to write into its data directory.
+pub(crate) struct Creation {
+    pub(crate) run_key: Identity,
+    pub(crate) base: State,
+}
+
+impl NodeBuilder {
+    /// A node that trains what its run file names.
+    pub(crate) fn new(plan: Launch, settings: Settings) -> NodeBuilder {
+        NodeBuilder { plan, settings, embedding: Embedding::default() }
+    }
+
+    /// Locks the data directory, and loads what the node trains. Also returns the model of its loss, if it has one.
+    pub(crate) fn load(self) -> Result<(LoadedNode, Option<Arc<LossObjective>>)> {
+        let NodeBuilder { mut plan, settings, embedding } = self;
+        let directory = plan.directory.clone();
+        let lock = DirectoryLock::acquire(&directory)?;
+        make_private(&directory);
+        if let Some(Creation { run_key, base }) = embedding.creation {
+            check_run_file(&directory, &plan.file)?;
+            run_key::write(&directory.join("run.toml"), &run_key)?;
+            let path = download::path_of(&directory, Height(0), Part::Model);
+            checkpoint::write_base(&path, &plan.file.run, &base)?;
+        }
+        keep_base(&mut plan.file, &directory, plan.base.take())?;
+        remove_parts(&directory);
+        // The key of a local run's process is as new as its log.
+        let distrust_log =
+            Identity::exists(&directory) && !settings.local.has_parent && !plan.is_new;
+        let identity = Identity::load_or_create(&directory)?;
+        let (prepared, objective) = match embedding.loss {
+            Some(loss) => {
+                let (prepared, objective) = loss::load(&plan.file, loss)?;
+                (prepared, Some(objective))
+            }
+            None => (load_files(&mut plan, settings.stay)?, None),
+        };
+        Ok((LoadedNode { plan, prepared, settings, identity, distrust_log, lock }, objective))
+    }
+}
+
+/// Loads the data and the model that the run file names, and tells the user what was found in them.
+fn load_files(plan: &mut Launch, stays: bool) -> Result<Prepared> {
+    let only_serves = plan.only_serves(stays);
+    let Launch { file, directory, .. } = plan;
+    ensure!(!loss::is_run_of_a_loss(&file.run), ONLY_FOR_ITS_PROGRAM);
+    #[cfg(feature = "language")]
+    crate::config::scorer::check(
+        &file.run,
+        file.node.inputs.reward.as_deref().unwrap_or_default(),
+    )?;
+    let has_own_rows = file.run.has_own_rows();
+    let mut prepared =
+        rows::prepare(file, directory).map_err(|error| rows::unfit(error, has_own_rows))?;
+    if only_serves {
+        prepared.task.learner = LearnerKind::Script(Some(Arc::new(Session::absent()?)));
+    }
+    prepared.works()?;
+    file.node.inputs = file.node.inputs.with_whole_paths();
+    prepared.task.threads = cores();
+    for note in prepared.notes() {
+        match note.strip_prefix("warning: ") {
+            Some(warning) => tracing::warn!("{warning}"),
+            None => tracing::info!("{note}"),
+        }
+    }
+    if has_own_rows {
+        prepared.set_baseline(&prepared.evaluate_base(Split::Sample)?);
+    }
+    Ok(prepared)
+}

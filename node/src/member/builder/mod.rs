@@ -1,0 +1,10 @@
+//! Starts a node, for the commands and for the library: `load` comes first, and `open` second.
+
+mod folder;
+mod load;
+mod open;
+
+pub(crate) use folder::keep_fixed;
+pub use load::NodeBuilder;
+pub(crate) use load::{Creation, Embedding};
+pub(crate) use open::OpenNode;

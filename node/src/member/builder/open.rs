@@ -1,0 +1,218 @@
+//! The second half of a node's start: it opens its log, its keys and its sockets.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use anyhow::{Context, Result};
+use rumormill::base::id::NodeId;
+use rumormill::base::time::Time;
+use rumormill::protocol::Config;
+use rumormill::subspace::projected_gradient::Gradient;
+use rumormill_topology::rate::RateScheme;
+
+use super::folder::{OpenLog, keep_files, open_log};
+use crate::config::cost::{self, Limits};
+use crate::config::fault::Lab;
+use crate::config::gradient::GradientChoice;
+use crate::config::ingredients::ingredients;
+use crate::config::prepared::Prepared;
+use crate::daemon::Daemon;
+use crate::daemon::report::api::Handle;
+use crate::daemon::report::history::HistoryFiles;
+use crate::daemon::setup::{Connections, Lifetime, NetworkSource, Reporting, Setup, Storage};
+use crate::daemon::sync::Checkpoints;
+use crate::member::directory::{check_admission, checkpoints_of, guest};
+use crate::member::plan::Launch;
+use crate::member::project;
+use crate::member::settings::Settings;
+use crate::net::Network;
+use crate::storage::identity::{DirectoryLock, Identity, node_of};
+use crate::storage::run_key::RunKey;
+use crate::storage::{checkpoint, run_key};
+
+/// A node that holds its data directory, and has loaded its model and its data.
+pub(crate) struct LoadedNode {
+    pub(crate) plan: Launch,
+    pub(crate) prepared: Prepared,
+    pub(crate) settings: Settings,
+    pub(crate) identity: Identity,
+    /// Whether the key is older than the log. Then it may have signed more than the log says.
+    pub(super) distrust_log: bool,
+    pub(super) lock: DirectoryLock,
+}
+
+/// A node that listens. It trains as soon as its daemon runs.
+pub(crate) struct OpenNode {
+    pub(crate) daemon: Daemon,
+    pub(crate) handle: Handle,
+    /// The run's key, if this node has it. It stays locked until it is dropped.
+    pub(crate) run_key: Option<RunKey>,
+    pub(crate) lock: DirectoryLock,
+}
+
+impl LoadedNode {
+    /// Opens the node's log and keys, says what it will do, and restores it. It opens a network,
+    /// unless it gets one that was `kept`. Call it inside a runtime.
+    pub(crate) fn open(self, kept: Option<Network>, reporting: Reporting) -> Result<OpenNode> {
+        let LoadedNode { plan, mut prepared, settings, identity, distrust_log, lock } = self;
+        let Launch { file, directory, run_path, ticket, .. } = &plan;
+        let part = &settings.part;
+        let run = file.run.run_id();
+        let gradient = gradient(&prepared, part.gradient)?;
+        let OpenLog { store, entries, source, instance } =
+            open_log(directory, file, &identity, part.sync, settings.recovery)?;
+        // A directory with a run file must have its ticket, also after a kill.
+        let (guest, inviter) = guest(ticket.as_ref(), directory, &file.run)?.unzip();
+        keep_files(&plan, &prepared)?;
+        // The founders beside the key are those of the first run that had it.
+        let kept_file = directory.join("run.toml");
+        let founded_at = run_path
+            .as_ref()
+            .map(|path| if file.run.tickets_of.is_some() { &kept_file } else { path });
+        let (run_key, founding) = match run_path.as_ref().zip(founded_at) {
+            None => (None, None),
+            Some((path, at)) => (run_key::take(path, &file.run)?, run_key::read_start(at)?),
+        };
+        if entries.is_empty() {
+            // If the manifest names no founders, the node with the run's key starts the run.
+            check_admission(&file.run, &identity, guest.is_some() || run_key.is_some())?;
+        }
+        let is_first_start = entries.is_empty();
+        let storage = Storage {
+            directory: Some(directory.clone()),
+            going_on_from: checkpoints_of(directory, &entries, run, &prepared.task.base),
+            checkpoints: Some(Checkpoints {
+                path: checkpoint::path_in(directory),
+                every: match part.checkpoint_s {
+                    0.0 => None,
+                    seconds => {
+                        Some(Duration::try_from_secs_f64(seconds).context("node.checkpoint_s")?)
+                    }
+                },
+                directory: directory.clone(),
+            }),
+            store,
+            entries,
+            retain_heights: part.retain_heights,
+            distrust_log,
+            instance,
+            start_file: run_key.as_ref().and(founded_at).map(|path| run_key::start_of(path)),
+            project: project::held(&file.run, directory).map(Arc::new),
+        };
+
+        introduce(&plan, &identity, gradient);
+        let has_parent = settings.local.has_parent;
+        let limits = if has_parent { Limits::default() } else { Limits::new(part, &file.run) };
+        if !(has_parent || file.run.has_scripts() || file.run.is_black_box())
+            && (is_first_start || limits.written_per_day.or(limits.sent_per_month).is_some())
+        {
+            prepared.time_gradient(gradient)?;
+            tracing::info!("{}", cost::statement(&prepared, limits));
+        }
+
+        let config = Config {
+            gradient,
+            workers: file.node.inputs.workers(1),
+            run_key: run_key.as_ref().map(|key| key.keys.clone()),
+            founding,
+            awaited: plan.awaited,
+            guest,
+            log: source,
+            catch_up: part.catch_up,
+            up_limit_bytes_per_s: limits.sent_per_s,
+            repeat_pause_min: Time::from_millis(1_000),
+            model_wait: Time::from_millis(1_000),
+            ..settings.protocol_config(&identity, file.run.method)?
+        };
+        let colluders = colluders(&settings, &identity);
+        let setup = Setup {
+            config,
+            connections: connections(&plan, &settings, kept, inviter.and_then(node_of))?,
+            storage,
+            lifetime: Lifetime {
+                timeout: None,
+                stay: settings.stay,
+                leaves_with_script: !plan.only_serves(settings.stay),
+                is_guest: plan.is_guest,
+            },
+            reporting: Reporting {
+                history: Some(history_files(&plan, &settings, &identity)),
+                ..reporting
+            },
+            limits,
+            lab: file.run.lab.then(|| Lab { fault: file.faults, ..Lab::new(&prepared, colluders) }),
+            emulation: settings.local.emulation,
+            training: prepared.into(),
+            identity,
+        };
+        let (daemon, handle) = Daemon::new(setup)?;
+        Ok(OpenNode { daemon, handle, run_key, lock })
+    }
+}
+
+/// How this node computes gradients. A script makes backward passes of its own.
+fn gradient(prepared: &Prepared, choice: GradientChoice) -> Result<Gradient> {
+    let (run, choice) = (&prepared.manifest, choice.within(prepared.manifest.method)?);
+    if run.is_black_box() {
+        return Ok(Gradient::Probe);
+    }
+    let Ok(objective) = prepared.task.objective() else { return Ok(Gradient::Backprop) };
+    if run.sparse.is_some() {
+        prepared.check_sparse(1)?;
+    }
+    let (gradient, why) = choice.decide(&**objective, run.batch as usize, 1)?;
+    why.iter().for_each(|why| tracing::info!("{why}"));
+    Ok(gradient)
+}
+
+/// Tells the user which run this is, and what it is made of.
+fn introduce(Launch { file, directory, .. }: &Launch, identity: &Identity, gradient: Gradient) {
+    let run = &file.run;
+    let what = crate::console::subject(&run.model, &run.data);
+    tracing::info!("run {} ({what}), data directory {}", run.run_id().short(), directory.display());
+    tracing::debug!("peer id {}", identity.peer_id());
+    tracing::info!("{}", crate::config::method::statement(run));
+    tracing::info!("{}", ingredients(run, &[gradient], RateScheme::Uniform, None));
+}
+
+fn connections(
+    plan: &Launch,
+    settings: &Settings,
+    kept: Option<Network>,
+    inviter: Option<NodeId>,
+) -> Result<Connections> {
+    let peers = [&settings.discovery.peers[..], &settings.part.peers].concat();
+    let network = match kept {
+        Some(network) => NetworkSource::Kept(Box::new(network)),
+        None => {
+            let config = settings.network_config(Some(&plan.file.run), &peers, &plan.directory)?;
+            NetworkSource::New(Box::new(config))
+        }
+    };
+    Ok(Connections {
+        network,
+        neighbors: settings.neighbors(peers)?,
+        inviter,
+        name: settings.name.clone(),
+    })
+}
+
+fn history_files(plan: &Launch, settings: &Settings, identity: &Identity) -> HistoryFiles {
+    // A restart goes on with the same curves.
+    let peer = identity.peer_id().to_string();
+    let curves =
+        format!("{}-{}", plan.file.run.run_id().short(), &peer[peer.len().saturating_sub(6)..]);
+    HistoryFiles {
+        metrics: Some(plan.directory.join("metrics.jsonl")),
+        tensorboard: settings.tensorboard.as_ref().map(|folder| folder.join(curves)),
+    }
+}
+
+/// The nodes that are known to misbehave, including this one.
+fn colluders(settings: &Settings, identity: &Identity) -> Vec<NodeId> {
+    let mut all = settings.local.colluders.clone();
+    all.push(identity.node_id());
+    all.sort_unstable();
+    all.dedup();
+    all
+}

@@ -1,0 +1,120 @@
+//! What the library refuses, and with which error.
+
+use std::net::TcpListener;
+use std::sync::atomic::{AtomicU32, Ordering};
+
+use rumormill_node::{Error, Node, Run};
+
+use super::{ENDLESS, Filtered, Regression, join, new_run, on_loopback, within_patience};
+use crate::support::{Home, Running};
+
+#[test]
+fn a_node_with_another_loss_is_refused_with_the_cause() {
+    within_patience(async {
+        let usual = Regression::new();
+        let creator = on_loopback(new_run(2, ENDLESS).await, usual.clone()).start().await.unwrap();
+        let refusal =
+            async |loss| on_loopback(join(&creator).await, loss).start().await.unwrap_err();
+        let larger = Regression { weights: 21, ..usual };
+        assert_eq!(refusal(larger).await, Error::OtherSize { here: 21, run: 20 });
+        let shorter = Regression { rows: 499, ..usual };
+        assert_eq!(refusal(shorter).await, Error::OtherRows { here: 499, run: 500 });
+        let other_inputs = refusal(Regression { inputs: 77, ..usual }).await;
+        assert!(matches!(other_inputs, Error::OtherLoss { .. }), "{other_inputs}");
+
+        let doubled = on_loopback(join(&creator).await, Filtered(|loss| 2.0 * loss)).start().await;
+        assert!(matches!(doubled, Err(Error::OtherLoss { here, run }) if here == 2.0 * run));
+        assert_eq!(creator.progress().await.unwrap().members, 0);
+        let rounded = Filtered(|loss| f64::from(loss as f32));
+        on_loopback(join(&creator).await, rounded).start().await.map(drop).unwrap();
+    });
+}
+
+#[test]
+fn a_loss_that_cannot_be_trained_makes_no_run() {
+    within_patience(async {
+        assert_eq!(Run::spsa(Filtered(|_| f64::NAN), 2, 8).await.unwrap_err(), Error::NotFinite);
+        let calls = AtomicU32::new(0);
+        let drifting = Filtered(move |loss| loss + f64::from(calls.fetch_add(1, Ordering::SeqCst)));
+        assert!(matches!(Run::spsa(drifting, 2, 8).await, Err(Error::NotRepeatable { .. })));
+        for failing_call in [0, 100] {
+            let calls = AtomicU32::new(0);
+            let panicking = Filtered(move |loss| {
+                assert!(calls.fetch_add(1, Ordering::SeqCst) < failing_call, "no engine");
+                loss
+            });
+            assert_eq!(
+                Run::spsa(panicking, 2, 8).await.unwrap_err(),
+                Error::Panicked("no engine".into())
+            );
+        }
+        let usual = Regression::new();
+        for (loss, members, rounds, named) in [
+            (Regression { weights: 0, ..usual }, 2, 8, "0 weights"),
+            (Regression { rows: 0, ..usual }, 2, 8, "0 rows"),
+            (usual.clone(), 0, 8, "not with 0"),
+            (usual.clone(), 129, 8, "not with 129"),
+            (usual.clone(), 2, 0, "rounds"),
+            (usual.clone(), 2, u64::MAX, "rounds"),
+        ] {
+            let error = Run::spsa(loss, members, rounds).await.unwrap_err();
+            assert!(matches!(&error, Error::Invalid(text) if text.contains(named)), "{error}");
+        }
+    });
+}
+
+#[test]
+fn wrong_addresses_tickets_and_directories_have_their_errors() {
+    let home = Home::empty();
+    within_patience(async {
+        let builder = async || Node::builder(new_run(2, 8).await, Regression::new());
+        let error = builder().await.listen("localhost").start().await.unwrap_err();
+        assert!(
+            matches!(&error, Error::Invalid(text) if text.contains("\"localhost\"")),
+            "{error}"
+        );
+        let taken = TcpListener::bind("127.0.0.1:0").unwrap();
+        let taken = taken.local_addr().unwrap().to_string();
+        let error = builder().await.listen(&taken).start().await.unwrap_err();
+        assert!(matches!(&error, Error::Network(text) if text.contains("in use")), "{error}");
+
+        let in_directory =
+            async || builder().await.listen("127.0.0.1:0").data_dir(home.path("a")).start().await;
+        let node = in_directory().await.unwrap();
+        let ticket = node.ticket().await.unwrap();
+        assert!(matches!(Run::join(&ticket[..ticket.len() - 1]).await, Err(Error::Invalid(_))));
+        let error = in_directory().await.unwrap_err();
+        assert!(matches!(&error, Error::Storage(text) if text.contains("in use")), "{error}");
+        node.stop().await.unwrap();
+        let error = in_directory().await.unwrap_err();
+        assert!(matches!(&error, Error::Storage(text) if text.contains("is of run")), "{error}");
+
+        // The refused run has left the directory as it was.
+        let run = Run::open(home.path("a")).unwrap().unwrap();
+        on_loopback(run, Regression::new()).start().await.unwrap().ticket().await.unwrap();
+    });
+}
+
+#[test]
+fn the_command_and_the_library_refuse_each_others_runs() {
+    let home = Home::empty();
+    let flags = "--no-mdns --no-page --listen 127.0.0.1:0";
+    let share =
+        Running::start(&mut home.command(&format!("share --model softmax --data-dir a {flags}")));
+    let line = share.first_line();
+    within_patience(async {
+        let ticket = line.rsplit(' ').next().unwrap();
+        for error in [Run::join(ticket).await.unwrap_err(), Run::open(home.path("a")).unwrap_err()]
+        {
+            assert!(
+                matches!(&error, Error::Invalid(text) if text.contains("`rumormill` command")),
+                "{error}"
+            );
+        }
+        let creator = on_loopback(new_run(2, 8).await, Regression::new()).start().await.unwrap();
+        let join = format!("join {} --data-dir b {flags}", creator.ticket().await.unwrap());
+        let said =
+            tokio::task::spawn_blocking(move || Home::empty().run(&join, 1).stderr).await.unwrap();
+        assert!(said.contains("only that program can take part"), "{said}");
+    });
+}
