@@ -122,7 +122,7 @@ fn each_ignored_test_is_run_by_a_part_of_ci() {
 #[test]
 #[ignore = "tools: needs root"]
 fn the_readmes_machines_find_each_other() {
-    let network = Network::new("readme", |network| network.two_switches(3, 2));
+    let network = Network::new("readme", |network| network.two_switches(4, 2));
     let lines = commands_under("Machines that find each other");
     let [init, nodes @ ..] = &lines[..] else { panic!("no commands") };
     let home = Home::empty();
@@ -137,7 +137,7 @@ fn the_readmes_machines_find_each_other() {
         assert_eq!(ended.code, 0, "{ended:#?}");
         ended.stdout.lines().next().unwrap().to_owned()
     }));
-    assert!(digests.len() == 1 && digests.first().unwrap().contains("3 members"), "{digests:?}");
+    assert!(digests.len() == 1 && digests.first().unwrap().contains("4 members"), "{digests:?}");
 }
 
 #[test]
@@ -228,6 +228,17 @@ fn the_readmes_friends_keep_their_rows_in_a_folder_that_has_another_run() {
     std::fs::write(home.path("train.py"), "mine").unwrap();
     assert!(home.run("example", 0).stderr.contains("train.py exists"));
     assert_eq!(std::fs::read(home.path("train.py")).unwrap(), b"mine");
+}
+
+/// `tests/library` runs the example.
+#[test]
+fn the_readmes_rust_is_that_of_the_example() {
+    let readme = read("README.md");
+    let block = readme.split("```rust\n").nth(1).unwrap().split("```").next().unwrap();
+    let example = read("node/examples/embed.rs");
+    for line in block.lines().filter(|line| !line.starts_with("//")) {
+        assert!(example.contains(line), "{line}");
+    }
 }
 
 #[test]

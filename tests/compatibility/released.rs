@@ -56,6 +56,9 @@
 //! | `box` | `--minimize start.csv --evaluations 1000000 -- python3 bowl.py`, with bounds |
 //!
 //! The program of `037d562` has made `fixtures/released/037d562/spsa`, with the flags of `dae79ac/spsa`.
+//!
+//! `fixtures/released/0.7.0/spsa` has these flags, too, and so has sized rounds and ratings. `loss` beside it is a run of
+//! the library, which `tests/library` opens.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::Permissions;
@@ -73,10 +76,13 @@ const FLAGS: &str = "--json --no-mdns --no-page --timeout 110 --listen 127.0.0.1
 
 /// What each release offered: flags by command, routes, metrics, Python functions, and the keys of `local --json` and of `run.toml`.
 /// From 0.4.0 on, they have only what is new.
-fn interfaces() -> [Value; 9] {
+fn interfaces() -> [Value; 10] {
     let read = |version: &str| std::fs::read(fixture(version).join("interface.json")).unwrap();
-    ["36c5655", "0.2.0", "0.3.0", "0.4.0", "4d73954", "0.5.0", "dae79ac", "0.6.0", "037d562"]
-        .map(|version| serde_json::from_slice(&read(version)).unwrap())
+    [
+        "36c5655", "0.2.0", "0.3.0", "0.4.0", "4d73954", "0.5.0", "dae79ac", "0.6.0", "037d562",
+        "0.7.0",
+    ]
+    .map(|version| serde_json::from_slice(&read(version)).unwrap())
 }
 
 fn fixture(path: &str) -> PathBuf {
@@ -101,7 +107,7 @@ pub(crate) fn offered(kind: &str) -> BTreeSet<String> {
 }
 
 /// A copy of a fixture, with keys that only their owner can read.
-fn released(path: &str) -> Home {
+pub(crate) fn released(path: &str) -> Home {
     copy_of(&fixture(path))
 }
 
@@ -266,6 +272,11 @@ fn small_unfinished_runs_of_0_6_0_verify_and_go_on() {
 #[test]
 fn a_small_unfinished_run_of_spsa_from_0_6_0_verifies_and_goes_on() {
     verify_and_go_on(&fixture("037d562"), &["spsa"]);
+}
+
+#[test]
+fn a_small_unfinished_run_of_spsa_from_0_7_0_verifies_and_goes_on() {
+    verify_and_go_on(&fixture("0.7.0"), &["spsa"]);
 }
 
 /// Each of these endless runs must have the history that its release has computed, and go on for

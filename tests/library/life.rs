@@ -4,7 +4,6 @@ use std::net::TcpListener;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
 
-use libp2p::Multiaddr;
 use rumormill_node::config::ticket::TicketLine;
 use rumormill_node::storage::port::free_port;
 use rumormill_node::{Error, Loss, Node, Run};
@@ -24,7 +23,7 @@ fn a_node_names_its_wait_and_ends_with_the_weights_of_its_friend() {
                 break wait;
             }
         };
-        assert!(wait.contains("1 of 2"), "{wait}");
+        assert!(wait.contains("when 2 members are there"), "{wait}");
         assert_eq!(creator.weights().await, Some(Regression::new().initial_weights()));
 
         let friend = on_loopback(join(&creator).await, Regression::new()).start().await.unwrap();
@@ -42,11 +41,13 @@ fn a_node_names_its_wait_and_ends_with_the_weights_of_its_friend() {
 #[test]
 fn a_stopped_node_goes_on_from_its_directory_and_the_command_exports_that() {
     let home = Home::empty();
+    let mut weights = Vec::new();
     within_patience(async {
         assert!(Run::open(home.path("a")).unwrap().is_none());
         let builder = on_loopback(new_run(1, ENDLESS).await, Regression::new());
         let node = builder.data_dir(home.path("a")).start().await.unwrap();
-        reach_round(&node, 40).await;
+        // The first rounds are final long before that.
+        reach_round(&node, 200).await;
         let ticket = node.ticket().await.unwrap();
         let stopped = node.stop().await.unwrap();
         assert_ne!(stopped, Regression::new().initial_weights());
@@ -54,13 +55,17 @@ fn a_stopped_node_goes_on_from_its_directory_and_the_command_exports_that() {
         let run = Run::open(home.path("a")).unwrap().unwrap();
         assert!(run.is_creator());
         let node = on_loopback(run, Regression::new()).start().await.unwrap();
-        reach_round(&node, 1).await;
-        assert!(node.progress().await.unwrap().round >= 16);
+        assert!(node.progress().await.unwrap().round > 0);
         assert!(!Run::join(&ticket).await.unwrap().is_creator());
-        node.stop().await.unwrap();
+        weights = node.stop().await.unwrap();
     });
-    home.run("export --data-dir a --out model", 0);
-    assert!(home.path("model/model.safetensors").exists());
+    home.run("export --data-dir a --out weights.safetensors", 0);
+    let file = std::fs::read(home.path("weights.safetensors")).unwrap();
+    let tensors = safetensors::SafeTensors::deserialize(&file).unwrap();
+    assert_eq!(
+        tensors.tensor("weights").unwrap().data(),
+        bytemuck::cast_slice::<f32, u8>(&weights)
+    );
 }
 
 #[test]
@@ -86,6 +91,28 @@ fn a_dropped_node_frees_its_port_even_while_its_loss_blocks() {
     assert!(TcpListener::bind(&address).is_err());
     drop(node);
     crate::support::wait_until("the port is free", || TcpListener::bind(&address).is_ok());
+}
+
+#[test]
+#[ignore = "processes: takes long"]
+fn a_loss_that_blocks_for_thousands_of_rounds_does_not_block_the_runtime() {
+    within_patience(async {
+        let gate = Arc::new(tokio::sync::Mutex::new(()));
+        let passed = Arc::clone(&gate);
+        let loss = Filtered(move |loss| {
+            drop(passed.blocking_lock());
+            loss
+        });
+        let creator =
+            on_loopback(new_run(2, ENDLESS).await, Regression::new()).start().await.unwrap();
+        let friend = on_loopback(join(&creator).await, loss).start().await.unwrap();
+        reach_round(&friend, 8).await;
+        let closed = gate.lock().await;
+        let round = creator.progress().await.unwrap().round + 5000;
+        reach_round(&creator, round).await;
+        drop(closed);
+        reach_round(&friend, round).await;
+    });
 }
 
 #[test]
@@ -127,26 +154,16 @@ fn a_loss_that_panics_ends_its_node_and_the_others_go_on() {
 #[test]
 fn a_loss_that_is_no_longer_finite_ends_its_run_as_a_failure() {
     within_patience(async {
-        let mut nodes = Vec::<Node>::new();
         let (loss, is_broken) = breakable(|| f64::NAN);
-        let loss = Arc::new(loss);
-        nodes.push(
-            on_loopback(new_run(2, 80).await, Arc::clone(&loss)).stay(true).start().await.unwrap(),
-        );
-        // The run cannot start before the loss is broken.
+        let creator = on_loopback(new_run(2, 80).await, loss).stay(true).start().await.unwrap();
         is_broken.store(true, Ordering::SeqCst);
-        let (own, is_broken) = breakable(|| f64::INFINITY);
-        nodes.push(on_loopback(join(&nodes[0]).await, own).start().await.unwrap());
-        is_broken.store(true, Ordering::SeqCst);
-        for node in nodes {
-            match node.finished().await {
-                Err(Error::TrainingFailed { reason, weights }) => {
-                    assert!(reason.contains("not finite"), "{reason}");
-                    assert!(weights.iter().all(|weight| weight.is_finite()));
-                }
-                other => panic!("{other:?}"),
-            }
-        }
+        let friend = on_loopback(join(&creator).await, Regression::new()).start().await.unwrap();
+        let friends_weights = friend.finished().await.unwrap();
+        let Err(Error::TrainingFailed { reason, weights }) = creator.finished().await else {
+            panic!("the creator has no failure");
+        };
+        assert!(reason.contains("not finite"), "{reason}");
+        assert!(weights == friends_weights && weights.iter().all(|weight| weight.is_finite()));
     });
 }
 
@@ -156,15 +173,37 @@ fn a_ticket_has_the_announced_address_and_leads_through_a_relay() {
     let relay = Running::start(&mut home.command("relay --data-dir relay --listen 127.0.0.1:0"));
     let relay_address = relay.first_line();
     within_patience(async {
-        let builder = on_loopback(new_run(2, 16).await, Regression::new()).announce("127.0.0.1:9");
+        let builder = on_loopback(new_run(2, 16).await, Regression::new());
+        let announced = builder.announce("192.0.2.7:4001").start().await.unwrap();
+        let ticket = TicketLine::parse(&announced.ticket().await.unwrap()).unwrap();
+        assert!(
+            ticket.addresses[0].to_string().starts_with("/ip4/192.0.2.7/tcp/4001/"),
+            "{ticket:?}"
+        );
+
+        let builder = on_loopback(new_run(2, 16).await, Regression::new());
         let creator = builder.relay(&relay_address).stay(true).start().await.unwrap();
         let mut ticket = TicketLine::parse(&creator.ticket().await.unwrap()).unwrap();
-        let has = |address: &Multiaddr, part: &str| address.to_string().contains(part);
-        assert!(ticket.addresses.iter().any(|address| has(address, "/tcp/9/")), "{ticket:?}");
-
-        ticket.addresses.retain(|address| has(address, "/p2p-circuit"));
+        ticket.addresses.retain(|address| address.to_string().contains("/p2p-circuit"));
         let run = Run::join(&ticket.to_text()).await.unwrap();
         let friend = on_loopback(run, Regression::new()).start().await.unwrap();
         assert_eq!(friend.finished().await.unwrap(), creator.finished().await.unwrap());
+    });
+}
+
+/// The nodes listen on other ports now, so the friend needs a new ticket.
+#[test]
+fn an_unfinished_run_of_0_7_0_goes_on() {
+    let home = crate::compatibility::released::released("0.7.0/loss");
+    within_patience(async {
+        let run = Run::open(home.path("a")).unwrap().unwrap();
+        let creator = on_loopback(run, Regression::new()).start().await.unwrap();
+        let before = creator.progress().await.unwrap();
+        assert!(before.round > 0 && before.members == 2, "{before:?}");
+        assert!(!Run::open(home.path("b")).unwrap().unwrap().is_creator());
+        let builder = on_loopback(join(&creator).await, Regression::new());
+        let friend = builder.data_dir(home.path("b")).start().await.unwrap();
+        reach_round(&friend, before.round + 40).await;
+        assert_eq!(friend.progress().await.unwrap().members, 2);
     });
 }

@@ -18,6 +18,12 @@ use crate::storage::restored::Note;
 /// Number of network events that are handled before the loop looks at its other sources again.
 const EVENTS_PER_TURN: usize = 32;
 
+/// The loop turns at least this often, for progress and time-outs.
+const SLEEP_MAX: Duration = Duration::from_millis(500);
+
+/// While the trainer is behind, the loop looks this often whether it has caught up.
+const BEHIND_SLEEP_MAX: Duration = Duration::from_millis(10);
+
 impl Daemon {
     /// Runs the node to its end.
     ///
@@ -68,9 +74,10 @@ impl Daemon {
                 break Ending::Stopped;
             }
             self.do_chores()?;
+            let reads_network = self.reads_network();
             let sleep = self.sleep_until_due();
             tokio::select! {
-                event = self.network.next_event(), if self.faults.reads() => {
+                event = self.network.next_event(), if reads_network => {
                     self.faults.read_at = Instant::now();
                     self.on_network(event)?;
                     self.drain_network().await?;
@@ -205,7 +212,7 @@ impl Daemon {
     /// Handles the network events that are ready, without waiting. So a burst of them costs one turn of the loop.
     async fn drain_network(&mut self) -> Result<(), DaemonError> {
         for _ in 0..EVENTS_PER_TURN {
-            if !self.faults.reads() {
+            if !self.reads_network() {
                 break;
             }
             let ready = tokio::select! {
@@ -221,6 +228,12 @@ impl Daemon {
         Ok(())
     }
 
+    /// A node whose trainer is far behind lets its peers wait. Otherwise it would block a thread of
+    /// the runtime, which may be that of a library's caller.
+    fn reads_network(&self) -> bool {
+        self.faults.reads() && !self.compute.trainer.is_behind()
+    }
+
     fn note_instance(&mut self) {
         let is_sure = !self.protocol.neighbors().is_recalling();
         if let Some(Note { path, text, .. }) =
@@ -234,7 +247,7 @@ impl Daemon {
         let now = self.now();
         let due = self.protocol.deadline().map_or(Time(u64::MAX), |due| due.since(now));
         let arrival = self.links.due().map_or(Duration::MAX, |due| due - Instant::now());
-        // At least twice a second, for progress and time-outs.
-        Duration::from_nanos(due.0).min(arrival).min(Duration::from_millis(500))
+        let longest = if self.compute.trainer.is_behind() { BEHIND_SLEEP_MAX } else { SLEEP_MAX };
+        Duration::from_nanos(due.0).min(arrival).min(longest)
     }
 }

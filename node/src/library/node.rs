@@ -99,12 +99,15 @@ impl Node {
         updates.changed().await.ok()?;
         let report = self.handle.status_report().await?;
         let view = report.view;
+        let gathering = report.gathering.map(|(present, needed)| {
+            format!("the run starts when {needed} members are there, with its creator; this node knows of {present}")
+        });
         (!view.is_finished).then(|| Progress {
             round: view.round,
             rounds: view.rounds,
             members: report.status.members,
             loss: view.points.last().map(|point| point.loss),
-            waits_for: view.waits,
+            waits_for: gathering.or(view.waits),
         })
     }
 

@@ -84,7 +84,10 @@ impl NodeBuilder {
     }
 
     /// Keeps the node running after the run's end, until it is stopped or dropped. Members that
-    /// were away can then still fetch the final weights. [`Node::finished`] does not wait for that.
+    /// were away can then still fetch the final weights.
+    ///
+    /// [`Node::finished`] then returns without waiting for the other members. So keep the node
+    /// until they have ended.
     pub fn stay(mut self, stay: bool) -> NodeBuilder {
         self.settings.stay = stay;
         self

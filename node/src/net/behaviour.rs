@@ -9,6 +9,7 @@ use libp2p::swarm::NetworkBehaviour;
 use libp2p::swarm::behaviour::toggle::Toggle;
 use libp2p::{PeerId, StreamProtocol, autonat, dcutr, identify, kad, mdns, ping, relay, upnp};
 
+use super::address::{Reach, reach};
 use super::config::NetworkConfig;
 use super::error::NetworkError;
 use super::fetch::{self, RawCodec};
@@ -115,6 +116,9 @@ impl Behaviour {
         };
         let kad = config.kad.as_ref().map(|run| kademlia(local, run));
         let nat = relay_client.is_some();
+        // A search for the router would only be noise from a node that no other machine can dial.
+        let can_map_port =
+            nat && config.listen.iter().any(|address| reach(address) != Reach::Loopback);
         Ok(Self {
             limits: connection_limits(config.max_peers, config.max_pending),
             allow: Toggle::from(config.allow.as_ref().map(|peers| {
@@ -141,7 +145,7 @@ impl Behaviour {
                 })
                 .into(),
             dcutr: nat.then(|| dcutr::Behaviour::new(local)).into(),
-            upnp: nat.then(upnp::tokio::Behaviour::default).into(),
+            upnp: can_map_port.then(upnp::tokio::Behaviour::default).into(),
             autonat_client: Gated::unless_borrowed(
                 nat.then(autonat::v2::client::Behaviour::default).into(),
                 gate,

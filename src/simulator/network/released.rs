@@ -408,7 +408,7 @@ fn protocol_24_with_sized_rounds_ratings_and_a_liar() {
     });
     let case = Case { lies: &[FaultKind::SignFlip], ..Case::new(5, [300, 40], settings) };
     assert_eq!(
-        case.digests(|event| matches!(event, Event::Suspected { .. })),
+        case.digests(|event| matches!(event, Event::Finished { .. })),
         pinned("protocol_24_with_sized_rounds_ratings_and_a_liar")
     );
 }

@@ -21,6 +21,7 @@ use crate::script::Session;
 use crate::script::message::Said;
 use rumormill::learner::script::ScriptEvent;
 pub(crate) mod evaluation;
+mod queue;
 pub mod script;
 pub mod trainer;
 

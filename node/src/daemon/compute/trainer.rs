@@ -3,7 +3,7 @@
 //! It executes commands in order. So an assignment is measured with exactly the changes that were applied before it. Computing
 //! never blocks the network, because results come back through a channel. With overlap, it takes steps while it has no command.
 
-use std::sync::mpsc::{Receiver, SyncSender, TryRecvError, TrySendError, sync_channel};
+use std::sync::mpsc::TryRecvError;
 use std::sync::{Arc, Once};
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
@@ -24,10 +24,8 @@ use tracing::{info, warn};
 use crate::config::prepared::EVALUATION_SHARE;
 use crate::config::task::{LearnerKind, TrainingTask};
 use crate::daemon::compute::evaluation::FinalEvaluation;
+use crate::daemon::compute::queue::{Inbox, Queue, queue};
 use crate::daemon::compute::script::{Link, TimedLearner};
-
-/// Maximum number of waiting commands. One measurement is under way at a time, and a round brings one list of changes.
-const COMMANDS_MAX: usize = 1024;
 
 /// Maximum number of waiting results. One measurement is under way at a time.
 const RESULTS_MAX: usize = 4;
@@ -115,7 +113,7 @@ enum Computation {
 
 /// A handle to the trainer's thread. Dropping it ends the thread.
 pub struct Trainer {
-    commands: Option<SyncSender<TrainerJob>>,
+    commands: Option<Queue<TrainerJob>>,
     thread: Option<JoinHandle<()>>,
     kind: LearnerKind,
 }
@@ -124,7 +122,7 @@ impl Trainer {
     /// Starts the thread. The receiver gives the results in the order of the requests.
     pub fn start(task: TrainingTask, manifest: &Manifest) -> (Trainer, mpsc::Receiver<Measured>) {
         let (manifest, kind, threads) = (manifest.clone(), task.learner.clone(), task.threads);
-        let (commands, inbox) = sync_channel(COMMANDS_MAX);
+        let (commands, inbox) = queue();
         let (results, outbox) = mpsc::channel(RESULTS_MAX);
         let work = move || TrainerThread::new(task, &manifest).work(&inbox, &results);
         let thread = std::thread::Builder::new()
@@ -241,13 +239,16 @@ impl Trainer {
         crate::error::panic_message(&*payload)
     }
 
-    /// Sends a command. The queue is far longer than the protocol needs. If it is full all the same, the sender waits,
-    /// because computing is then the bottleneck.
+    /// Whether so many commands wait that the node should take no further rounds from its peers.
+    pub(crate) fn is_behind(&self) -> bool {
+        self.commands.as_ref().is_some_and(Queue::is_long)
+    }
+
+    /// Sends a command. If the queue is full, as during a replay of the log, this waits. The thread
+    /// never waits for the sender, because its results fit their channel.
     fn send(&self, command: TrainerJob) {
-        let Some(commands) = &self.commands else { return };
-        if let Err(TrySendError::Full(command)) = commands.try_send(command) {
-            // The thread never waits for the sender's loop: its results fit their channel.
-            let _ = commands.send(command);
+        if let Some(commands) = &self.commands {
+            commands.send(command);
         }
     }
 }
@@ -327,7 +328,7 @@ impl TrainerThread {
         }
     }
 
-    fn work(mut self, inbox: &Receiver<TrainerJob>, results: &mpsc::Sender<Measured>) {
+    fn work(mut self, inbox: &Inbox<TrainerJob>, results: &mpsc::Sender<Measured>) {
         let mut next = None;
         while let Some(mut job) = next.take().or_else(|| self.next_job(inbox)) {
             while let TrainerJob::Apply(changes) = &mut job
@@ -351,7 +352,7 @@ impl TrainerThread {
     }
 
     /// Trains ahead until a job comes. `None` if no more can.
-    fn next_job(&mut self, inbox: &Receiver<TrainerJob>) -> Option<TrainerJob> {
+    fn next_job(&mut self, inbox: &Inbox<TrainerJob>) -> Option<TrainerJob> {
         while let (AnyLearner::Computing(learner, _), Some(stepping)) =
             (&mut self.learner, &mut self.stepping)
         {
@@ -369,7 +370,7 @@ impl TrainerThread {
             }
             *stepping += began.elapsed();
         }
-        inbox.recv().ok()
+        inbox.recv()
     }
 
     fn replica(&mut self) -> &mut dyn Replica {

@@ -83,6 +83,7 @@ impl NodeBuilder {
         let (prepared, objective) = match embedding.loss {
             Some(loss) => {
                 let (prepared, objective) = loss::load(&plan.file, loss)?;
+                plan.file.node.inputs = plan.file.node.inputs.with_whole_paths();
                 (prepared, Some(objective))
             }
             None => (load_files(&mut plan, settings.stay)?, None),
