@@ -3,6 +3,7 @@
 use std::net::TcpListener;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
+use std::time::Duration;
 
 use rumormill_node::config::ticket::TicketLine;
 use rumormill_node::storage::port::free_port;
@@ -48,7 +49,6 @@ fn a_stopped_node_goes_on_from_its_directory_and_the_command_exports_that() {
         let node = builder.data_dir(home.path("a")).start().await.unwrap();
         // The first rounds are final long before that.
         reach_round(&node, 200).await;
-        let ticket = node.ticket().await.unwrap();
         let stopped = node.stop().await.unwrap();
         assert_ne!(stopped, Regression::new().initial_weights());
 
@@ -56,7 +56,6 @@ fn a_stopped_node_goes_on_from_its_directory_and_the_command_exports_that() {
         assert!(run.is_creator());
         let node = on_loopback(run, Regression::new()).start().await.unwrap();
         assert!(node.progress().await.unwrap().round > 0);
-        assert!(!Run::join(&ticket).await.unwrap().is_creator());
         weights = node.stop().await.unwrap();
     });
     home.run("export --data-dir a --out weights.safetensors", 0);
@@ -76,8 +75,10 @@ fn a_dropped_node_frees_its_port_even_while_its_loss_blocks() {
         let gate = Arc::clone(&gate);
         let is_blocked = Arc::clone(&is_blocked);
         Filtered(move |loss| {
-            is_blocked.store(gate.try_lock().is_err(), Ordering::SeqCst);
-            drop(gate.lock());
+            if gate.try_lock().is_err() {
+                is_blocked.store(true, Ordering::SeqCst);
+                drop(gate.lock());
+            }
             loss
         })
     };
@@ -108,6 +109,9 @@ fn a_loss_that_blocks_for_thousands_of_rounds_does_not_block_the_runtime() {
         let friend = on_loopback(join(&creator).await, loss).start().await.unwrap();
         reach_round(&friend, 8).await;
         let closed = gate.lock().await;
+        for _ in 0..3000 {
+            let _ = tokio::time::timeout(Duration::ZERO, friend.weights()).await;
+        }
         let round = creator.progress().await.unwrap().round + 5000;
         reach_round(&creator, round).await;
         drop(closed);

@@ -78,11 +78,6 @@ impl Daemon {
 
     pub(super) async fn finish(mut self, ending: Ending) -> Result<NodeEnd, DaemonError> {
         let stalled = ending == Ending::TimedOut && self.has_stalled();
-        // The peers must still get the last messages.
-        while !self.outbox.is_empty() {
-            let done = self.disk.next().await;
-            self.on_disk(done)?;
-        }
         self.reports.publish(&self.protocol, &self.network, &mut self.disk);
         self.peers.book.iter_mut().for_each(AddressBook::write_now);
         self.peers.save_peers_if_due(&mut self.disk);

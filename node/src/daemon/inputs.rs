@@ -311,8 +311,11 @@ impl Daemon {
             Call::Ask(request, reply) => (request, reply),
             Call::Script(order) => return self.order_script(order),
             Call::TimeUp => return self.life.timeout = Some(Duration::ZERO),
-            Call::Weights(reply) => {
-                let send = |state: &State| drop(reply.send(state.to_weights()));
+            Call::Weights(reply, turn) => {
+                let send = move |state: &State| {
+                    let _ = reply.send(state.to_weights());
+                    drop(turn);
+                };
                 return self.compute.trainer.show(Vec::new(), send);
             }
             // The client may be gone.

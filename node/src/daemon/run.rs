@@ -30,6 +30,17 @@ impl Daemon {
     /// # Errors
     /// The log cannot be written. Then the node stops, because it could forget what it signs.
     pub async fn run(mut self) -> Result<NodeEnd, DaemonError> {
+        match self.run_loop().await {
+            Ok(ending) => self.finish(ending).await,
+            Err(error) => {
+                // Dropping the node waits for its trainer, which must not hold up the runtime.
+                let _ = tokio::task::spawn_blocking(move || drop(self)).await;
+                Err(error)
+            }
+        }
+    }
+
+    async fn run_loop(&mut self) -> Result<Ending, DaemonError> {
         self.life.started = Instant::now();
         // A node that is started again after the end need not wait for others.
         let was_finished = self.protocol.is_finished();
@@ -84,6 +95,7 @@ impl Daemon {
                 }
                 Some(command) = self.commands.recv() => self.on_command(command),
                 measured = self.compute.measured.recv() => match measured {
+                    Some(_) if self.compute.trainer.has_void_results() => {}
                     Some(measured) => self.on_measured(measured)?,
                     None => return Err(DaemonError::Compute(self.compute.trainer.failure())),
                 },
@@ -103,7 +115,12 @@ impl Daemon {
                 }
             }
         };
-        self.finish(ending).await
+        // The peers must still get the last messages.
+        while !self.outbox.is_empty() {
+            let done = self.disk.next().await;
+            self.on_disk(done)?;
+        }
+        Ok(ending)
     }
 
     pub(super) fn has_stalled(&mut self) -> bool {

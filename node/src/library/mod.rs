@@ -3,6 +3,7 @@
 mod blocking;
 mod node;
 mod run;
+mod running;
 mod start;
 mod task;
 

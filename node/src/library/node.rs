@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use libp2p::{Multiaddr, PeerId};
 use rumormill::base::id::RunId;
-use tokio::sync::watch;
+use tokio::sync::{Semaphore, watch};
 
 use super::task::Task;
 use crate::config::ticket::{TicketLine, TicketSecret};
@@ -32,6 +32,8 @@ pub struct Node {
     pub(super) invitation: Option<Invitation>,
     /// It is set as soon as the caller may have it, and closed when the node has ended.
     pub(super) outcome: watch::Receiver<Option<Outcome>>,
+    /// One request for the weights waits at a time, so that abandoned ones do not fill the trainer's queue.
+    pub(super) weights_turn: Arc<Semaphore>,
     pub(super) _task: Task,
 }
 
@@ -112,9 +114,10 @@ impl Node {
     }
 
     /// The present weights. The last rounds in them are not final yet, so they may differ a little
-    /// between nodes. Returns `None` once the node has ended.
+    /// between nodes. This waits for the probes that are under way. Returns `None` once the node has ended.
     pub async fn weights(&self) -> Option<Vec<f32>> {
-        self.handle.weights().await
+        let turn = Arc::clone(&self.weights_turn).acquire_owned().await.ok()?;
+        self.handle.weights(turn).await
     }
 
     /// Waits for the end of the run, and returns its final weights. They are the same at all
@@ -137,6 +140,7 @@ impl Node {
     /// Stops the node, and returns the last weights on which the members have agreed.
     ///
     /// The node stays a member, so it can [go on](crate::Run::open) from its data directory.
+    /// This waits for the probes that are under way. Dropping the future ends the node at once.
     ///
     /// # Errors
     /// As [`Node::finished`].

@@ -6,34 +6,28 @@ use std::sync::Arc;
 use anyhow::Context;
 use libp2p::Multiaddr;
 use rumormill::consensus::ticket::Terms;
-use rumormill::run::failure::Failure;
-use tempfile::TempDir;
-use tokio::sync::{oneshot, watch};
+use tokio::sync::{Semaphore, oneshot, watch};
 
 use super::blocking::{blocking, typed};
-use super::node::{Invitation, Node, Outcome};
+use super::node::{Invitation, Node};
 use super::run::Run;
+use super::running::{Holdings, Running, outcome_of};
 use super::task::Task;
 use crate::config::address;
 use crate::config::node_settings::{ANY, Participation};
-use crate::daemon::Daemon;
-use crate::daemon::compute::{FinalModel, OnModel};
+use crate::daemon::compute::OnModel;
 use crate::daemon::setup::Reporting;
 use crate::error::Error;
-use crate::loss::{Loss, LossObjective};
+use crate::loss::Loss;
 use crate::member::builder::{Embedding, NodeBuilder, OpenNode};
 use crate::member::settings::Settings;
 use crate::member::tickets;
 use crate::net::{Reach, reach};
-use crate::storage::identity::DirectoryLock;
 use crate::storage::log::Sync;
 use crate::storage::run_key::RunKey;
 
 /// The number of nodes that a ticket admits.
 const TICKET_USES: u16 = 128;
-
-const OTHER_HISTORY: &str = "other members have another history of this run, most likely because a data directory was \
-    restored from a backup; join again with an empty one";
 
 impl Node {
     /// Begins the settings of a node that trains this run with this loss.
@@ -154,8 +148,9 @@ impl NodeBuilder {
         self.plan.run_path = Some(directory.join("run.toml"));
         let run = self.plan.file.run.ticket_id();
         let has_relay = !self.settings.part.relays.is_empty();
-        let (outcome_sender, outcome) = watch::channel(None);
-        let (on_model, model) = hand_over(self.settings.stay.then(|| outcome_sender.clone()));
+        let stays = self.settings.stay;
+        let (model_sender, model) = oneshot::channel();
+        let on_model: OnModel = Box::new(move |model| drop(model_sender.send(outcome_of(&model))));
 
         let (loaded, objective) = self.load()?;
         let objective = objective.context("a node of the library has a loss")?;
@@ -163,74 +158,31 @@ impl NodeBuilder {
         let reporting = Reporting { on_model: Some(on_model), ..Reporting::default() };
         let opened = loaded.open(None, reporting);
         objective.works()?;
-        let OpenNode { daemon, handle, run_key, lock } = opened?;
+        // The lock is named first, so that an error drops it last.
+        let OpenNode { lock, run_key, daemon, handle } = opened?;
         let secret = |key: &RunKey| {
             tickets::secret(&run, &key.keys, Terms::lasting(TICKET_USES), &directory)
         };
         let secret = run_key.as_ref().map(secret).transpose()?;
         let invitation = secret.map(|secret| Invitation { run, inviter, secret, has_relay });
 
-        let running = Running { daemon, _run_key: run_key, _lock: lock, _temporary: temporary };
-        let trained = Arc::clone(&objective);
-        let task = Task::spawn(async move {
-            let outcome = running.run(&trained, model).await;
-            outcome_sender.send_replace(Some(outcome));
-        });
-        Ok(Node { handle, objective, invitation, outcome, _task: task })
-    }
-}
-
-/// What takes the final model from the trainer. A node that stays also passes it on `at_once`.
-fn hand_over(
-    at_once: Option<watch::Sender<Option<Outcome>>>,
-) -> (OnModel, oneshot::Receiver<Outcome>) {
-    let (sender, receiver) = oneshot::channel();
-    let on_model = move |model: FinalModel<'_>| {
-        let outcome = outcome_of(&model);
-        if model.is_finished
-            && let Some(at_once) = at_once
-        {
-            at_once.send_replace(Some(outcome.clone()));
-        }
-        let _ = sender.send(outcome);
-    };
-    (Box::new(on_model), receiver)
-}
-
-fn outcome_of(model: &FinalModel<'_>) -> Outcome {
-    let weights = model.state.to_weights();
-    let reason = match model.failure {
-        Some(Failure::WorseThanBase { before, after }) => format!("the loss rose from {before:.4} to {after:.4}"),
-        Some(_) => "the loss of the final weights is not finite".into(),
-        None if model.is_finished && model.state.is_out_of_range() => {
-            "a weight has outgrown its range; scale the model so that its weights are near 1, or bound the loss from below".into()
-        }
-        None => return Ok(weights),
-    };
-    Err(Error::TrainingFailed { reason, weights })
-}
-
-/// A daemon, and what must outlast it. The fields are dropped in this order.
-struct Running {
-    daemon: Daemon,
-    _run_key: Option<RunKey>,
-    _lock: DirectoryLock,
-    _temporary: Option<TempDir>,
-}
-
-impl Running {
-    async fn run(self, objective: &LossObjective, model: oneshot::Receiver<Outcome>) -> Outcome {
-        let end = self.daemon.run().await;
-        objective.works()?;
-        let end = end.map_err(|error| typed(error.into(), Error::Storage))?;
-        if let Some(refusal) = end.refusal {
-            return Err(Error::Refused(format!(
-                "{refusal}; ask the run's creator for a new ticket"
-            )));
-        }
-        if !end.status_report.status.differing.is_empty() {
-            return Err(Error::Storage(OTHER_HISTORY.into()));
-        }
-        model.await.unwrap_or_else(|_| Err(Error::Aborted("its trainer has ended".into())))
+        let (outcome_sender, outcome) = watch::channel(None);
+        let running = Running {
+            daemon,
+            handle: handle.clone(),
+            objective: Arc::clone(&objective),
+            stays,
+            outcome: outcome_sender,
+            holdings: Holdings { _run_key: run_key, _lock: lock, _temporary: temporary },
+        };
+        let weights_turn = Arc::new(Semaphore::new(1));
+        Ok(Node {
+            handle,
+            objective,
+            invitation,
+            outcome,
+            weights_turn,
+            _task: Task::spawn(running.run(model)),
+        })
     }
 }

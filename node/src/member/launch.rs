@@ -75,6 +75,8 @@ async fn start(
     network: &mut Option<IdleNetwork>,
     remote: &Remote,
 ) -> Result<Option<End>> {
+    // The directory stays locked until all else is dropped.
+    let _lock;
     let settings = args.settings(plan.file.node.part.clone());
     let (node, _) = NodeBuilder::new(plan, settings).load()?;
     let plan = node.plan.clone();
@@ -104,7 +106,8 @@ async fn start(
         wait: Some(remote.wait.clone()),
         ..Reporting::default()
     };
-    let OpenNode { daemon, handle, run_key, lock: _lock } = node.open(kept, reporting)?;
+    let OpenNode { daemon, handle, run_key, lock } = node.open(kept, reporting)?;
+    _lock = lock;
     if let Some(page) = &page {
         tracing::info!("watch it at http://{}/", page.local_addr()?);
     }

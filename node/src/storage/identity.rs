@@ -266,7 +266,14 @@ fn open_to_others(file: &File) -> io::Result<Option<u32>> {
 #[derive(Debug)]
 pub struct DirectoryLock {
     /// An open file holds the lock.
-    _file: File,
+    file: File,
+}
+
+impl Drop for DirectoryLock {
+    /// Closing the file is not enough while another thread starts a process, which has a copy for a moment.
+    fn drop(&mut self) {
+        let _ = self.file.unlock();
+    }
 }
 
 impl DirectoryLock {
@@ -285,7 +292,7 @@ impl DirectoryLock {
             .open(&path)
             .map_err(failed)?;
         match file.try_lock() {
-            Ok(()) => Ok(Self { _file: file }),
+            Ok(()) => Ok(Self { file }),
             Err(TryLockError::WouldBlock) => Err(LockError::InUse { directory: directory.into() }),
             Err(TryLockError::Error(source)) => Err(failed(source)),
         }

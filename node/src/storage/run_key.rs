@@ -24,7 +24,14 @@ pub struct RunKey {
     /// The key.
     pub keys: Keys,
     /// An open file holds the lock.
-    _file: File,
+    file: File,
+}
+
+impl Drop for RunKey {
+    /// See [`DirectoryLock`](crate::storage::identity::DirectoryLock).
+    fn drop(&mut self) {
+        let _ = self.file.unlock();
+    }
 }
 
 /// Path of the key that belongs to a run file.
@@ -89,7 +96,7 @@ pub fn take(run: &Path, manifest: &Manifest) -> Result<Option<RunKey>> {
             if crate::system::git::is_in_repository(&std::path::absolute(&path)?) {
                 keep_out_of_git(&path);
             }
-            Ok(Some(RunKey { keys, _file: file }))
+            Ok(Some(RunKey { keys, file }))
         }
         Err(TryLockError::WouldBlock) => Ok(None),
         Err(TryLockError::Error(error)) => {

@@ -26,15 +26,15 @@ pub(crate) struct FinalEvaluation {
     pub(crate) objective: Weak<dyn Objective>,
     /// After this time, the remaining rows are left out.
     pub(crate) limit: Option<Duration>,
-    /// Whether all nodes have the same held-out rows. Otherwise those of a process evaluate at the same time, each its own.
-    pub(crate) has_common_rows: bool,
+    /// Whether the nodes of a process may share their objective and its held-out rows. Otherwise none waits for another.
+    pub(crate) is_shared: bool,
 }
 
 impl FinalEvaluation {
     /// The quality of the learner's model, which has this hash.
     pub(crate) fn judge(&self, learner: &mut Learner, state_hash: [u8; 32]) -> Evaluation {
         let own = Mutex::new(None);
-        let mut last = if self.has_common_rows { &LAST } else { &own }.lock();
+        let mut last = if self.is_shared { &LAST } else { &own }.lock();
         let is_same = |last: &&EvaluationResult| {
             last.state_hash == state_hash && last.objective.ptr_eq(&self.objective)
         };

@@ -26,6 +26,7 @@ use crate::config::task::{LearnerKind, TrainingTask};
 use crate::daemon::compute::evaluation::FinalEvaluation;
 use crate::daemon::compute::queue::{Inbox, Queue, queue};
 use crate::daemon::compute::script::{Link, TimedLearner};
+use crate::loss::is_run_of_a_loss;
 
 /// Maximum number of waiting results. One measurement is under way at a time.
 const RESULTS_MAX: usize = 4;
@@ -231,6 +232,11 @@ impl Trainer {
         self.kind.failure().is_some()
     }
 
+    /// Whether its objective has failed, so that its results say nothing about the model.
+    pub(crate) fn has_void_results(&self) -> bool {
+        matches!(self.kind, LearnerKind::Objective(_)) && self.has_failed()
+    }
+
     /// Why the thread has ended. It ends by itself only if it cannot compute something.
     pub fn failure(&mut self) -> String {
         self.commands = None;
@@ -309,7 +315,7 @@ impl TrainerThread {
                 let judge = FinalEvaluation {
                     objective: Arc::downgrade(&objective),
                     limit: manifest.time_limit_s().map(share),
-                    has_common_rows: !manifest.has_own_rows(),
+                    is_shared: !manifest.has_own_rows() && !is_run_of_a_loss(manifest),
                 };
                 let task = Task { objective, rows: None, population, base, threads };
                 AnyLearner::Computing(Box::new(Learner::new(task, manifest)), judge)

@@ -3,7 +3,7 @@
 use rumormill::fault::Fault;
 use rumormill_supervisor::{ScriptOrder, Stop};
 use serde::{Deserialize, Serialize};
-use tokio::sync::{mpsc, oneshot, watch};
+use tokio::sync::{OwnedSemaphorePermit, mpsc, oneshot, watch};
 
 use crate::daemon::report::members::MemberLine;
 use crate::daemon::report::reports::ProgressUpdate;
@@ -49,9 +49,10 @@ impl Handle {
     }
 
     /// The weights after the rounds that are closed here; `None` if the node has ended.
-    pub(crate) async fn weights(&self) -> Option<Vec<f32>> {
+    /// The trainer keeps `turn` until it has answered.
+    pub(crate) async fn weights(&self, turn: OwnedSemaphorePermit) -> Option<Vec<f32>> {
         let (reply, weights) = oneshot::channel();
-        self.commands.send(Call::Weights(reply)).await.ok()?;
+        self.commands.send(Call::Weights(reply, turn)).await.ok()?;
         weights.await.ok()
     }
 
@@ -133,7 +134,7 @@ impl Answer {
 pub(crate) enum Call {
     Ask(Request, oneshot::Sender<Answer>),
     StatusReport(oneshot::Sender<StatusReport>),
-    Weights(oneshot::Sender<Vec<f32>>),
+    Weights(oneshot::Sender<Vec<f32>>, OwnedSemaphorePermit),
     Script(ScriptOrder),
     TimeUp,
 }

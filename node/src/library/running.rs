@@ -1,0 +1,94 @@
+//! The task of a node: it runs the daemon, and says what came of it.
+
+use std::sync::Arc;
+
+use rumormill::run::failure::Failure;
+use tempfile::TempDir;
+use tokio::sync::{oneshot, watch};
+
+use super::blocking::typed;
+use super::node::Outcome;
+use crate::daemon::Daemon;
+use crate::daemon::compute::FinalModel;
+use crate::daemon::error::DaemonError;
+use crate::daemon::report::api::Handle;
+use crate::daemon::report::status::Status;
+use crate::daemon::setup::NodeEnd;
+use crate::error::Error;
+use crate::loss::LossObjective;
+use crate::storage::identity::DirectoryLock;
+use crate::storage::run_key::RunKey;
+
+const OTHER_HISTORY: &str = "other members have another history of this run, most likely because a data directory was \
+    restored from a backup; join again with an empty one";
+
+/// A daemon, and what its task needs.
+pub(super) struct Running {
+    pub(super) daemon: Daemon,
+    pub(super) handle: Handle,
+    pub(super) objective: Arc<LossObjective>,
+    /// Whether the daemon goes on after the run's end. Then the caller gets the outcome before that.
+    pub(super) stays: bool,
+    pub(super) outcome: watch::Sender<Option<Outcome>>,
+    pub(super) holdings: Holdings,
+}
+
+/// What must outlast the daemon. The fields are dropped in this order.
+pub(super) struct Holdings {
+    pub(super) _run_key: Option<RunKey>,
+    pub(super) _lock: DirectoryLock,
+    pub(super) _temporary: Option<TempDir>,
+}
+
+impl Running {
+    /// Runs the daemon to its end. Its trainer sends the final `model`.
+    pub(super) async fn run(self, model: oneshot::Receiver<Outcome>) {
+        let Running { holdings, daemon, handle, objective, stays, outcome } = self;
+        let model = async {
+            let model =
+                model.await.unwrap_or_else(|_| Err(Error::Aborted("its trainer has ended".into())));
+            if stays && let Some(report) = handle.status_report().await {
+                outcome.send_replace(Some(checked(model.clone(), &objective, &report.status)));
+            }
+            model
+        };
+        let (end, model) = tokio::join!(daemon.run(), model);
+        drop(holdings);
+        outcome.send_replace(Some(last_outcome(end, model, &objective)));
+    }
+}
+
+fn last_outcome(
+    end: Result<NodeEnd, DaemonError>,
+    model: Outcome,
+    objective: &LossObjective,
+) -> Outcome {
+    let end = end.map_err(|error| typed(error.into(), Error::Storage))?;
+    if let Some(refusal) = end.refusal {
+        return Err(Error::Refused(format!("{refusal}; ask the run's creator for a new ticket")));
+    }
+    checked(model, objective, &end.status_report.status)
+}
+
+/// The final model, unless the loss has panicked or the other members have another one.
+fn checked(model: Outcome, objective: &LossObjective, status: &Status) -> Outcome {
+    objective.works()?;
+    if !status.differing.is_empty() {
+        return Err(Error::Storage(OTHER_HISTORY.into()));
+    }
+    model
+}
+
+/// The weights of the final model, or why they are of no use.
+pub(super) fn outcome_of(model: &FinalModel<'_>) -> Outcome {
+    let weights = model.state.to_weights();
+    let reason = match model.failure {
+        Some(Failure::WorseThanBase { before, after }) => format!("the loss rose from {before:.4} to {after:.4}"),
+        Some(_) => "the loss of the final weights is not finite".into(),
+        None if model.is_finished && model.state.is_out_of_range() => {
+            "a weight has outgrown its range; scale the model so that its weights are near 1, or bound the loss from below".into()
+        }
+        None => return Ok(weights),
+    };
+    Err(Error::TrainingFailed { reason, weights })
+}
