@@ -51,15 +51,28 @@ impl Facts {
     }
 }
 
+/// The steps of the whole run, if they are known.
+fn run_steps(protocol: &Protocol) -> Option<u64> {
+    let limit = protocol.manifest().sparse.as_ref()?.steps;
+    let steps = protocol.state().outlook().map_or(limit, |outlook| outlook.length.into());
+    (1..ENDLESS_STEPS).contains(&steps).then_some(steps)
+}
+
+/// Whether half of the run is over, and its links leave it no gain. Such a run has few rounds, so
+/// its first line must not wait for them.
+fn is_late_and_overloaded(protocol: &Protocol) -> bool {
+    let done = protocol.state().last_plan().map_or(0, |plan| plan.first_step);
+    run_steps(protocol).is_some_and(|steps| done >= steps / 2)
+        && load(protocol).is_some_and(|load| load >= LOAD_WITHOUT_GAIN)
+}
+
 fn load(protocol: &Protocol) -> Option<f64> {
     let sparse = protocol.manifest().sparse.as_ref()?;
-    let state = protocol.state();
-    let plan = state.last_plan().filter(|plan| plan.timing.step_s > 0.0)?;
-    let steps = state.outlook().map_or(sparse.steps, |outlook| outlook.length.into());
+    let plan = protocol.state().last_plan().filter(|plan| plan.timing.step_s > 0.0)?;
     let parameters = (sparse.parameters() - u64::from(plan.fragment.frozen)) as f64;
     let sending_s = f64::from(plan.timing.byte_s) * parameters;
-    let run_s = f64::from(plan.timing.step_s) * steps as f64;
-    (1..ENDLESS_STEPS).contains(&steps).then(|| sending_s / run_s)
+    let run_s = f64::from(plan.timing.step_s) * run_steps(protocol)? as f64;
+    Some(sending_s / run_s)
 }
 
 /// When the next line is due.
@@ -93,7 +106,10 @@ impl Schedule {
                 rounds: ROUNDS,
             };
         }
-        if members.len() < 2 || state.certified() < self.since + self.rounds {
+        let is_urgent = self.rounds == ROUNDS
+            && state.certified() > self.since
+            && is_late_and_overloaded(protocol);
+        if members.len() < 2 || (state.certified() < self.since + self.rounds && !is_urgent) {
             return None;
         }
         self.rounds *= GROWTH;
