@@ -40,9 +40,6 @@ impl Facts {
             format!("share of all accepted steps: {}", listed(self.steps.iter().map(share)));
         if let Some(load) = self.load {
             text += &format!("; communication load {load:.2}");
-            if load >= LOAD_WITHOUT_GAIN {
-                text += ", at which the links leave little or no gain over training alone (train for longer, or fewer parameters)";
-            }
         }
         if let Some(loss) = self.held_out {
             text += &format!("; your script's last held-out loss {loss:.4}");
@@ -58,14 +55,6 @@ fn run_steps(protocol: &Protocol) -> Option<u64> {
     (1..ENDLESS_STEPS).contains(&steps).then_some(steps)
 }
 
-/// Whether half of the run is over, and its links leave it no gain. Such a run has few rounds, so
-/// its first line must not wait for them.
-fn is_late_and_overloaded(protocol: &Protocol) -> bool {
-    let done = protocol.state().last_plan().map_or(0, |plan| plan.first_step);
-    run_steps(protocol).is_some_and(|steps| done >= steps / 2)
-        && load(protocol).is_some_and(|load| load >= LOAD_WITHOUT_GAIN)
-}
-
 fn load(protocol: &Protocol) -> Option<f64> {
     let sparse = protocol.manifest().sparse.as_ref()?;
     let plan = protocol.state().last_plan().filter(|plan| plan.timing.step_s > 0.0)?;
@@ -73,6 +62,39 @@ fn load(protocol: &Protocol) -> Option<f64> {
     let sending_s = f64::from(plan.timing.byte_s) * parameters;
     let run_s = f64::from(plan.timing.step_s) * run_steps(protocol)? as f64;
     Some(sending_s / run_s)
+}
+
+/// Warns once of links that leave a run of scripts no gain. It counts all members, because on such
+/// links a friend's records may never arrive in time.
+#[derive(Default)]
+pub(super) struct Overload {
+    is_told: bool,
+}
+
+impl Overload {
+    pub(super) fn news(&mut self, protocol: &Protocol) -> Option<String> {
+        let manifest = protocol.manifest();
+        let state = protocol.state();
+        let has_overlap = manifest.has_scripts() && manifest.has_overlap();
+        if self.is_told || !has_overlap || state.roster().members() < 2 {
+            return None;
+        }
+        let part_done = state.last_plan()?.first_step as f64 / run_steps(protocol)? as f64;
+        let warning = overload_warning(load(protocol)?, state.certified(), part_done);
+        self.is_told = warning.is_some();
+        warning
+    }
+}
+
+/// The first rounds say little about the links. But a run on very slow ones has hardly more rounds.
+fn overload_warning(load: f64, rounds: u64, part_done: f64) -> Option<String> {
+    let is_known = rounds >= ROUNDS || part_done >= 0.5;
+    (is_known && load >= LOAD_WITHOUT_GAIN).then(|| {
+        format!(
+            "the communication load is {load:.2}, so the links leave little or no gain, and the model can end worse than \
+             alone; train for longer, with fewer parameters, or alone"
+        )
+    })
 }
 
 /// When the next line is due.
@@ -106,10 +128,7 @@ impl Schedule {
                 rounds: ROUNDS,
             };
         }
-        let is_urgent = self.rounds == ROUNDS
-            && state.certified() > self.since
-            && is_late_and_overloaded(protocol);
-        if members.len() < 2 || (state.certified() < self.since + self.rounds && !is_urgent) {
+        if members.len() < 2 || state.certified() < self.since + self.rounds {
             return None;
         }
         self.rounds *= GROWTH;
@@ -134,10 +153,24 @@ mod tests {
         let facts = Facts { steps, load: Some(0.07), held_out: Some(1.93) };
         let page = include_str!("../../../docs/guides/will-it-pay.md");
         assert!(page.contains(&facts.sentence().unwrap()), "{:?}", facts.sentence());
-        let slow = Facts { load: Some(0.6), steps: facts.steps.clone(), ..facts };
-        assert!(slow.sentence().unwrap().contains("little or no gain"));
         let few = Facts { load: None, held_out: None, ..facts };
         assert!(few.sentence().unwrap().ends_with("Ben 25 %"));
         assert_eq!(Facts { steps: vec![("Anna".into(), 0)], ..few }.sentence(), None);
+    }
+
+    #[test]
+    fn a_high_load_is_told_after_some_rounds_or_halfway_through_the_run() {
+        for (load, rounds, part_done, is_told) in [
+            (0.6, 16, 0.01, true),
+            (2.5, 6, 0.5, true),
+            (2.5, 6, 0.1, false),
+            (0.3, 100, 0.9, false),
+        ] {
+            assert_eq!(
+                overload_warning(load, rounds, part_done).is_some(),
+                is_told,
+                "{load} {rounds}"
+            );
+        }
     }
 }

@@ -160,6 +160,7 @@ pub(super) struct Told {
     /// The members that were named as slow, and the credits since which speeds are compared.
     slow: (BTreeSet<NodeId>, Vec<Credit>),
     facts: super::facts::Schedule,
+    overload: super::facts::Overload,
     uncounted: super::uncounted::Watch,
 }
 
@@ -200,6 +201,7 @@ impl Told {
         news.extend(self.of_lengths(protocol, names));
         news.extend(self.uncounted.news(protocol, names, std::time::Instant::now()));
         news.extend(self.of_speeds(protocol, names).into_iter().map(|text| (text, false)));
+        news.extend(self.overload.news(protocol).map(|text| (text, true)));
         let of_the_run = [
             self.of_a_hold(state),
             self.of_thin_rounds(state),
