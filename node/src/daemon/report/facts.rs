@@ -48,10 +48,14 @@ impl Facts {
     }
 }
 
-/// The steps of the whole run, if they are known.
+/// The steps of the whole run, if they are known. Until all scripts have stated theirs, those of
+/// this node's script stand for them.
 fn run_steps(protocol: &Protocol) -> Option<u64> {
+    let state = protocol.state();
     let limit = protocol.manifest().sparse.as_ref()?.steps;
-    let steps = protocol.state().outlook().map_or(limit, |outlook| outlook.length.into());
+    let stated_here = || state.progress(state.roster().origin(&protocol.id())?)?.length();
+    let length = state.outlook().map(|outlook| outlook.length).or_else(stated_here);
+    let steps = length.map_or(limit, |length| limit.min(length.into()));
     (1..ENDLESS_STEPS).contains(&steps).then_some(steps)
 }
 
