@@ -145,6 +145,11 @@ const GRADIENTS_MIN: u64 = 72;
 /// Correlated columns need more gradients, however few rows there are.
 const PER_PARAMETER: u64 = 4;
 
+/// The steps per round of a tiny model with a hidden layer. Its run has few heights, and the defense
+/// and the guard act once per height. So it gets twice as many heights if members may lie.
+const TINY_STEPS: u16 = 20;
+const DEFENDED_TINY_STEPS: u16 = 10;
+
 /// With --seconds, time and validation loss end a run before this number of gradients.
 const ENDLESS: u64 = 1 << 32;
 
@@ -173,6 +178,7 @@ impl Length {
         rows: usize,
         is_for_sites: bool,
         choice: GradientChoice,
+        founders: usize,
     ) -> Length {
         let has_reward = args.inputs.reward.is_some();
         let batch = args.batch.unwrap_or(match spec {
@@ -264,7 +270,9 @@ impl Length {
         // So many single steps of a tiny model would spend their time on exchanges.
         let is_tiny = task.base.layout().dim() < PAGE_SLOTS;
         let takes_steps = is_deep && is_tiny && !matches!(args.shards, Shards::Dirichlet(_));
-        Length { gradients, batch, validation_rows, local_steps: takes_steps.then_some(20) }
+        let may_have_liars = args.is_defended && founders >= 4;
+        let steps = if may_have_liars { DEFENDED_TINY_STEPS } else { TINY_STEPS };
+        Length { gradients, batch, validation_rows, local_steps: takes_steps.then_some(steps) }
     }
 }
 

@@ -49,6 +49,7 @@ pub struct Inputs {
     pub format: Option<DataFormat>,
     /// A pretrained transformer: a folder with config.json, safetensors and tokenizer.json, hub:OWNER/NAME[@REVISION],
     /// a .gguf file, or a llama2.c .bin; --data must then be a table of texts, conversations, or a .txt file
+    #[allow(rustdoc::broken_intra_doc_links, reason = "the brackets are for the help")]
     #[arg(long, value_name = "PATH", env = "RUMORMILL_WEIGHTS")]
     #[serde(with = "text")]
     pub weights: Option<String>,

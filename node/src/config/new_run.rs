@@ -98,7 +98,8 @@ impl RunArgs {
             loaded.task.base = loaded.task.base.widened();
         }
         let rows = schema.as_ref().map_or(loaded.task.population, |schema| schema.rows as usize);
-        let length = Length::new(self, &loaded, rows, is_for_sites, choice);
+        let members = founders.count();
+        let length = Length::new(self, &loaded, rows, is_for_sites, choice, members);
         let manifest = Manifest {
             schema,
             base_halvings,
@@ -106,7 +107,7 @@ impl RunArgs {
         };
         // A run that its user has cut short need not reach the trials. Nor need probes, which learn less than their backward passes.
         let uncut = RunArgs { rounds: None, seconds: None, ..self.clone() };
-        let usual = Length::new(&uncut, &loaded, rows, is_for_sites, choice);
+        let usual = Length::new(&uncut, &loaded, rows, is_for_sites, choice, members);
         let is_short = self.seconds.is_some() || length.gradients < usual.gradients;
         let trial_score = trial_score.filter(|_| !is_short && choice != GradientChoice::Probe);
         let mut run = Prepared { trial_score, ..Prepared::new(manifest, loaded, self.shards) };

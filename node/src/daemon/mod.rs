@@ -1,4 +1,4 @@
-//! A node: one loop around a [`Protocol`] value.
+//! A node: one loop around a [`Protocol`](rumormill::protocol::Protocol) value.
 //!
 //! The loop has one arm per source of events: network, trainer, disk, time and commands. It only routes: `inputs` passes
 //! events to the protocol and to the parts, and `outputs` carries out what the protocol asks for.

@@ -1,10 +1,10 @@
 //! Carries out what the [`Supervisor`] decides, for `local`, `node`, `share`, `join` and `resume`.
 //!
 //! One loop passes events to the supervisor, and never blocks on anything else. Work that does block
-//! is a job of the [`Command`], and runs in a thread. The driver itself decides nothing.
+//! is a job of the `Command`, and runs in a thread. The driver itself decides nothing.
 //!
 //! `scripts` has the processes of the scripts, and `signals` listens for the user. Through its
-//! [`Remote`], a job tells how far it is, and a node gets its orders. `lines` has the sentences,
+//! `Remote`, a job tells how far it is, and a node gets its orders. `lines` has the sentences,
 //! and `listing` tells other processes what the command waits for.
 
 mod command;

@@ -81,7 +81,7 @@ fn metadata(
     Ok(metadata)
 }
 
-/// Writes a model as an ONNX file ([`super::onnx`]).
+/// Writes a model as an ONNX file (`super::onnx`).
 ///
 /// # Errors
 /// The system refused.
