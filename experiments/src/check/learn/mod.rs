@@ -311,15 +311,17 @@ mod tests {
     #[test]
     #[ignore = "sweeps: takes long"]
     fn audits_of_one_height_or_of_undone_ones_exclude_nobody() {
-        let excluded = |seed, version| {
-            let case = Case::draw(seed, &[]).unwrap();
+        let excluded = |seed, flags: &[String], version| {
+            let case = Case::draw(seed, flags).unwrap();
             let mut run = case.prepare().unwrap();
             run.manifest.version = version;
             case.simulate(&run).unwrap().honest_excluded
         };
-        for seed in [89, 436] {
+        // The older rules fail on the second table only with rounds as long as they had.
+        for (seed, flags) in [(89, Vec::new()), (436, vec!["--local-steps=20".into()])] {
             assert_eq!(
-                [REFERENCES_VERSION, PROTOCOL_VERSION].map(|version| excluded(seed, version)),
+                [REFERENCES_VERSION, PROTOCOL_VERSION]
+                    .map(|version| excluded(seed, &flags, version)),
                 [1, 0],
                 "seed {seed}"
             );
