@@ -59,6 +59,8 @@
 //!
 //! `fixtures/released/0.7.0/spsa` has these flags, too, and so has sized rounds and ratings. `loss` beside it is a run of
 //! the library, which `tests/library` opens.
+//!
+//! The program of `25a68e1` has made `fixtures/released/25a68e1/rows`, with the flags of `dae79ac/rows` and `--method spsa`.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::Permissions;
@@ -76,11 +78,11 @@ const FLAGS: &str = "--json --no-mdns --no-page --timeout 110 --listen 127.0.0.1
 
 /// What each release offered: flags by command, routes, metrics, Python functions, and the keys of `local --json` and of `run.toml`.
 /// From 0.4.0 on, they have only what is new.
-fn interfaces() -> [Value; 10] {
+fn interfaces() -> [Value; 11] {
     let read = |version: &str| std::fs::read(fixture(version).join("interface.json")).unwrap();
     [
         "36c5655", "0.2.0", "0.3.0", "0.4.0", "4d73954", "0.5.0", "dae79ac", "0.6.0", "037d562",
-        "0.7.0",
+        "0.7.0", "25a68e1",
     ]
     .map(|version| serde_json::from_slice(&read(version)).unwrap())
 }
@@ -259,6 +261,13 @@ fn the_unfinished_runs_of_0_6_0_verify_and_go_on() {
 }
 
 #[test]
+#[ignore = "data: needs the reference data"]
+fn the_unfinished_runs_of_0_7_0_verify_and_go_on() {
+    let runs = ["box", "head", "rows", "script", "sparse", "spsa"];
+    verify_and_go_on(&shared("released/25a68e1"), &runs);
+}
+
+#[test]
 fn small_unfinished_runs_of_0_5_0_verify_and_go_on() {
     verify_and_go_on(&fixture("dae79ac"), &["rows", "spsa"]);
 }
@@ -275,8 +284,9 @@ fn a_small_unfinished_run_of_spsa_from_0_6_0_verifies_and_goes_on() {
 }
 
 #[test]
-fn a_small_unfinished_run_of_spsa_from_0_7_0_verifies_and_goes_on() {
+fn small_unfinished_runs_of_spsa_from_0_7_0_verify_and_go_on() {
     verify_and_go_on(&fixture("0.7.0"), &["spsa"]);
+    verify_and_go_on(&fixture("25a68e1"), &["rows"]);
 }
 
 /// Each of these endless runs must have the history that its release has computed, and go on for

@@ -121,7 +121,8 @@ fn pinned(case: &str) -> &'static str {
         include_str!("../../../tests/fixtures/released/0.5.0/simulated.txt"),
         include_str!("../../../tests/fixtures/released/0.6.0/simulated.txt"),
         include_str!("../../../tests/fixtures/released/037d562/simulated.txt"),
-        include_str!("../../../tests/fixtures/released/0.7.0/simulated.txt")
+        include_str!("../../../tests/fixtures/released/0.7.0/simulated.txt"),
+        include_str!("../../../tests/fixtures/released/25a68e1/simulated.txt")
     )
     .lines();
     lines.filter_map(|line| line.split_once(' ')).find(|line| line.0 == case).expect(case).1
@@ -420,5 +421,33 @@ fn protocol_24_with_the_sparse_method_and_a_liar() {
     assert_eq!(
         case.digests(|event| matches!(event, Event::Finished { .. })),
         pinned("protocol_24_with_the_sparse_method_and_a_liar")
+    );
+}
+
+#[test]
+fn protocol_24_with_spsa_on_own_rows() {
+    let spsa = json!({
+        "version": 24, "method": "spsa", "rounds": 160, "rounds_per_height": 8, "staleness": 2,
+        "slots_per_round": 512, "redundancy": 3, "selection": "nna", "step_auto": true,
+        "spsa": {"probes": 64, "rows": 2, "fixed": true, "width": -11},
+    });
+    let case = Case::new(4, [300, 40], merged(own_rows(), &spsa));
+    assert_eq!(
+        case.digests(|event| matches!(event, Event::Finished { .. })),
+        pinned("protocol_24_with_spsa_on_own_rows")
+    );
+}
+
+#[test]
+fn protocol_24_with_spsa_and_audits_on_thin_links() {
+    let settings = json!({
+        "version": 24, "method": "spsa", "rounds": 160, "rounds_per_height": 8, "staleness": 2,
+        "slots_per_round": 512, "redundancy": 3, "selection": "nna", "audit_permille": 50,
+        "guard": true, "spsa": {"probes": 192, "rows": 2, "fixed": false, "width": -11},
+    });
+    let case = Case { founders: 4, upload: 8e3, ..Case::new(5, [300, 40], settings) };
+    assert_eq!(
+        case.digests(|event| matches!(event, Event::Finished { .. })),
+        pinned("protocol_24_with_spsa_and_audits_on_thin_links")
     );
 }
