@@ -12,6 +12,7 @@ use rumormill_base::id::{Height, NodeId, RunId};
 use rumormill_base::keys::Scheme;
 
 use crate::block::{proposal_digest, signed, voters_digest};
+use crate::result::SignedResult;
 use crate::simplex::{Question, View, VoteKind, VoteSignature};
 use crate::voters::{faulty_of, quorum};
 
@@ -90,6 +91,23 @@ impl KnownVoters {
         let model = named(finals.into_values(), faulty);
         *self = KnownVoters::new(Height(header.height + 1), header.voters.iter().copied());
         Ok(model)
+    }
+
+    /// Whether more of these voters have signed a run's result than can be faulty.
+    pub fn have_signed(
+        &self,
+        result: &SignedResult,
+        run: &RunId,
+        tolerance: Option<u16>,
+        scheme: Scheme,
+    ) -> bool {
+        let digest = result.signed_digest(run);
+        let faulty = faulty_of(self.voters.len(), tolerance);
+        let signatures = BTreeMap::from_iter(result.signatures.iter().take(faulty + 1).copied());
+        signatures.len() > faulty
+            && signatures.iter().all(|(voter, signature)| {
+                self.voters.get(voter).is_some_and(|id| scheme.verify(id, &digest, signature))
+            })
     }
 }
 

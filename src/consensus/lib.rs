@@ -5,6 +5,7 @@ pub mod block;
 pub mod genesis;
 pub mod header;
 pub mod ledger;
+pub mod result;
 pub mod roster;
 pub mod simplex;
 pub mod tally;

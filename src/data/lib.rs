@@ -18,6 +18,7 @@ use rumormill_base::progress::through;
 
 mod archive;
 mod assembly;
+pub mod balance;
 pub mod cells;
 mod classes;
 pub mod conversation;

@@ -10,21 +10,12 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde::{Deserialize, Serialize};
 
 use super::assembly::classes;
+use super::balance::{Balance, SMOOTHING_MIN, smoothing};
 use super::cells::{Columns, canonical, plain_name};
 use super::kind::{Kind, WORDS_MAX, place_of};
 use super::source::Content;
 use super::summary::{ColumnSummary, Moments, Summary};
 use super::{AssembleError, Raw, Scaling, TableHead};
-
-/// Two classes are *apart* if the founders keep less than this part of what the pooled rows say about their border.
-const APART: f64 = 0.02;
-
-/// The least [`Schema::smoothing`], and how it grows with the share of pairs of classes that are apart.
-const SMOOTHING_MIN: f64 = 0.01;
-const SMOOTHING_GROWTH: f64 = 3.0;
-
-/// Only pairs of so many of the largest classes are looked at.
-const PAIRED_MAX: usize = 100;
 
 /// Of three founders or more, one does not count for a column's scale if it is this many usual deviations from the others.
 const OUTLYING: f64 = 100.0;
@@ -198,7 +189,8 @@ impl Schema {
         if scales.windows(2).all(|pair| pair[0] == pair[1]) {
             scales.truncate(1);
         }
-        let (full_rows, smoothing) = (full_rows(summaries), smoothing(&classes, summaries));
+        let full_rows = full_rows(summaries);
+        let smoothing = smoothing(&class_counts(&classes, summaries));
         Ok(Schema {
             outline,
             rows,
@@ -209,6 +201,14 @@ impl Schema {
             target,
             doubtful: Vec::new(),
         })
+    }
+
+    /// The balanced draws of the founders whose `summaries` have settled it.
+    pub fn balance(&self, summaries: &[Summary]) -> Balance {
+        if self.target.is_some() {
+            return Balance::OF_TARGETS;
+        }
+        Balance::new(&class_counts(&self.classes, &super::classes::united(summaries.iter())))
     }
 
     /// The part of a round's steps that a member with this many rows takes. So each row counts about the same, and a few rows are not
@@ -262,33 +262,19 @@ fn close_open_columns(kinds: &mut Vec<Kind>, summaries: &mut [Summary]) {
     }
 }
 
-/// With adjusted logits, only a member that has two classes teaches their border. If none has both, members must also learn that their
-/// rows are of no class that they lack.
-fn smoothing(classes: &[(String, u64)], summaries: &[Summary]) -> f64 {
-    let mut largest = Vec::from_iter(classes);
-    largest.sort_by_key(|(_, rows)| std::cmp::Reverse(*rows));
-    let places = BTreeMap::from_iter(
-        largest.iter().take(PAIRED_MAX).map(|(name, _)| canonical(name)).zip(0..),
-    );
-    let mut rows = vec![vec![0.0; summaries.len()]; places.len()];
-    for (founder, summary) in summaries.iter().enumerate() {
-        for (name, own) in &summary.classes {
-            places
-                .get(&canonical(name))
-                .inspect(|place: &&usize| rows[**place][founder] += *own as f64);
+/// The rows of each founder in each of the run's `classes`.
+fn class_counts(classes: &[(String, u64)], united: &[Summary]) -> Vec<Vec<u64>> {
+    let places = BTreeMap::from_iter(classes.iter().map(|(name, _)| canonical(name)).zip(0..));
+    let of_founder = |summary: &Summary| {
+        let mut counts = vec![0; classes.len()];
+        for (name, rows) in &summary.classes {
+            if let Some(&place) = places.get(&canonical(name)) {
+                counts[place] += rows;
+            }
         }
-    }
-    let border = |a: f64, b: f64| a * b / (a + b).max(1.0);
-    let (mut apart, mut all) = (0.0, 0.0);
-    for (a, b) in rows.iter().enumerate().flat_map(|(at, a)| rows[..at].iter().map(move |b| (a, b)))
-    {
-        let pooled = border(a.iter().sum(), b.iter().sum());
-        let kept: f64 = a.iter().zip(b).map(|(a, b)| border(*a, *b)).sum();
-        all += pooled;
-        apart += if kept < APART * pooled { pooled } else { 0.0 };
-    }
-    (100.0 * SMOOTHING_GROWTH * apart / all.max(1.0) + 100.0 * SMOOTHING_MIN).round().min(100.0)
-        / 100.0
+        counts
+    };
+    united.iter().map(of_founder).collect()
 }
 
 /// The training rows of the largest founder. One that boasts cannot make the others idle.

@@ -4,6 +4,7 @@
 //! process takes the steps.
 
 mod change;
+mod draws;
 mod path;
 mod projecting;
 mod rating;
@@ -27,6 +28,7 @@ use crate::sparse::job::{Job, Trained};
 use crate::sparse::member::Member;
 use crate::sparse::orthogonal::Orthogonalizer;
 use crate::spsa::rating::rater::Rater;
+use draws::Balancing;
 use projecting::Projecting;
 use validation::Validation;
 
@@ -76,6 +78,8 @@ pub struct Learner {
     objective: Arc<dyn Objective>,
     rows: Option<Arc<Vec<u32>>>,
     validation: Validation,
+    /// `None` if all rows are drawn equally often.
+    balancing: Option<Balancing>,
     population: usize,
     threads: usize,
     state: State,
@@ -136,6 +140,7 @@ impl Learner {
             objective,
             rows: validation.take_from(rows, population),
             validation,
+            balancing: Balancing::new(manifest),
             population,
             threads,
             state: base,
@@ -201,6 +206,9 @@ impl Learner {
     /// Draws minibatches from these rows from now on.
     pub fn set_rows(&mut self, rows: Arc<Vec<u32>>) {
         self.rows = self.validation.take_from(Some(rows), self.population);
+        if let Some(balancing) = &mut self.balancing {
+            balancing.forget();
+        }
     }
 
     /// Changes the model, and the copy that the objective may have of it.

@@ -1,7 +1,9 @@
 //! A learner's work for SPSA and the subspace method: projected gradients of its own assignments, and of those that it audits.
 
+use super::draws::{Draws, Stratum};
 use super::{Change, Learner, Replica, seed};
 use crate::base::id::{NodeId, Round};
+use crate::base::sample::KeyedRng;
 use crate::model::objective::{Minibatch, Objective};
 use crate::model::params::{Mark, State};
 use crate::run::manifest::{Manifest, Width};
@@ -107,6 +109,10 @@ impl Learner {
         simulated: Option<&SimulatedMember>,
         objective: Option<&dyn Objective>,
     ) -> Vec<f64> {
+        if let Some(draws) = self.balanced_draws(simulated, objective) {
+            let node = simulated.map_or(&assignment.owner, |member| &member.id);
+            return self.balanced_grads(assignment, node, &draws);
+        }
         let along = Directions {
             basis: &self.basis,
             round: assignment.round,
@@ -173,6 +179,38 @@ impl Learner {
         }
         self.projecting.written = Some((written, minibatch)).filter(|_| objective.is_none());
         found
+    }
+
+    /// Projected gradients on the balanced minibatch of a member. Only a Byzantine one asks for a backward pass.
+    fn balanced_grads(
+        &mut self,
+        assignment: &Assignment,
+        node: &NodeId,
+        draws: &Draws,
+    ) -> Vec<f64> {
+        let Assignment { round, ref slots, gradient, spsa_rows, .. } = *assignment;
+        let parts: [&[u8]; 2] = [&node.0, &round.0.to_le_bytes()];
+        let rng = KeyedRng::new("rumormill v25 balanced minibatch", &self.basis.draws, &parts);
+        let count = spsa_rows.map_or(self.batch, |rows| self.batch.min(rows as usize));
+        let Learner { basis, state, scratch, threads, .. } = self;
+        let along = Directions { basis, round, slots };
+        let on = &*draws.objective;
+        let width = self.projecting.width;
+        let mut sums = vec![0.0; slots.len()];
+        for Stratum { rows, weight } in draws.minibatch(rng, count) {
+            let grads = match gradient {
+                Gradient::Probe => {
+                    probe::measure(on, state, along, width, &rows, *threads, scratch)
+                }
+                Gradient::Backprop => {
+                    projected_gradients(on, state, along, gradient, &rows, scratch)
+                }
+            };
+            for (sum, grad) in sums.iter_mut().zip(grads) {
+                *sum += weight * grad;
+            }
+        }
+        sums
     }
 
     /// The number of slots in a round.

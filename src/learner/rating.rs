@@ -3,10 +3,12 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use super::draws::Stratum;
 use super::{Change, Learner, Replica, inverse};
 use crate::base::id::Slot;
 use crate::base::sample::KeyedRng;
 use crate::model::direction::PAGE_SLOTS;
+use crate::model::objective::{Minibatch, Objective};
 use crate::spsa::rating::drift::{Sketched, Sketcher};
 use crate::spsa::rating::job::{MemberHeight, Objections, RatingJob};
 
@@ -45,19 +47,34 @@ impl Learner {
         members.iter().map(sketch).collect()
     }
 
-    /// How much each step lowers the loss of new rows. Empty if they have no loss.
-    fn saved_losses(&mut self, job: &RatingJob) -> Vec<f64> {
+    /// The new rows of a job, which are drawn as those of a record are, and the model on them.
+    fn rated_rows(&mut self, job: &RatingJob) -> Option<(Arc<dyn Objective>, Vec<Stratum>)> {
         let mut rng = KeyedRng::from_seed("rumormill v24 rating rows", job.secret, 0);
+        if let Some(draws) = self.balanced_draws(None, None) {
+            return Some((Arc::clone(&draws.objective), draws.minibatch(rng, job.rows as usize)));
+        }
         let draw = |_| match &self.rows {
             Some(own) => own[rng.index(own.len() as u32) as usize],
             None => rng.index(self.population as u32),
         };
         let rows = Vec::from_iter((0..job.rows).map(draw));
-        let objective = Arc::clone(&self.objective);
-        let minibatch = objective.minibatch(&self.state, &rows, job.secret, &mut self.scratch);
-        let Some((objective, rows)) = minibatch.or(&*objective, &rows) else { return Vec::new() };
+        let minibatch = self.objective.minibatch(&self.state, &rows, job.secret, &mut self.scratch);
+        let rows = minibatch.or(&*self.objective, &rows)?.1.into_owned();
+        let objective = match minibatch {
+            Minibatch::Made(objective) => objective,
+            _ => Arc::clone(&self.objective),
+        };
+        Some((objective, vec![Stratum { rows, weight: 1.0 }]))
+    }
+
+    /// How much each step lowers the loss of new rows. Empty if they have no loss.
+    fn saved_losses(&mut self, job: &RatingJob) -> Vec<f64> {
+        let Some((objective, strata)) = self.rated_rows(job) else { return Vec::new() };
         let loss = |learner: &mut Learner| {
-            objective.losses(&learner.state, &[None], &rows, &mut learner.scratch)[0]
+            let Learner { state, scratch, .. } = learner;
+            let of_stratum =
+                |it: &Stratum| it.weight * objective.losses(state, &[None], &it.rows, scratch)[0];
+            strata.iter().map(of_stratum).sum::<f64>()
         };
         let before = loss(self);
         let mut saved = Vec::new();

@@ -107,6 +107,11 @@ impl Protocol {
         let Successor { state, exclusions, verdict } = self.successor(&block);
         self.deciding.advance(&self.run, &block, state, verdict, out);
         self.tell(Notice::Committed(&exclusions), now, out);
+        self.note_finished(now, out);
+    }
+
+    /// Notes the end of the run, once all heights are certified or a snapshot has them.
+    pub(super) fn note_finished(&mut self, now: Time, out: &mut Vec<Output>) {
         if self.is_finished() && self.times.finished_at.is_none() {
             self.times.finished_at = Some(now);
             // Neighbors are to hear of it before their own clocks fire.

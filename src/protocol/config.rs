@@ -70,7 +70,8 @@ pub struct Config {
     #[default(CatchUp::Auto)]
     pub catch_up: CatchUp,
     /// How long a node that decides alone waits for [`Protocol::tell_model`](super::Protocol::tell_model). Its heights can take
-    /// milliseconds, so it would otherwise sign no checkpoint for late nodes.
+    /// milliseconds, so it would otherwise sign no checkpoint for late nodes. A finished node waits as long for the
+    /// signatures of the run's result.
     pub model_wait: Time,
     /// Number of parameters of the model. [`CatchUp::Auto`] needs it for its estimate.
     pub parameters: u64,

@@ -59,6 +59,9 @@ impl Protocol {
                 self.blobs.note_direct(&self.deciding, from, height, out);
                 self.neighbors.note_direct(&self.run, &self.deciding, from, height, out);
             }
+            Ok(Frame::Result { result, handovers }) => {
+                self.on_result(from, result, handovers, now, out);
+            }
             Ok(Frame::Exchange(mut exchange)) => {
                 let segments = std::mem::take(&mut exchange.segments);
                 let segments = segments.into_iter().map(Statement::Delta);
@@ -107,6 +110,7 @@ impl Protocol {
             self.neighbors.send_hello(&self.run, self.start(), from, false, out);
         }
         self.blobs.connect(&self.deciding, from, out);
+        self.send_result(from, out);
     }
 
     fn on_exchange(
@@ -123,7 +127,7 @@ impl Protocol {
             return self.neighbors.hear_early(from, stage, now, out);
         }
         let is_first = !self.neighbors.has_exchanged(&from);
-        self.neighbors.hear(&self.deciding, from, &exchange, out);
+        self.neighbors.hear(&self.deciding, from, &exchange, now, out);
         if let Err(offence) = self.take_statements(from, exchange, segments, are_checked, now, out)
         {
             self.offend(from, offence, out);

@@ -4,6 +4,7 @@ use super::Passed;
 use crate::base::id::NodeId;
 use crate::base::time::Time;
 use crate::consensus::blob::{Blob, BlobId};
+use crate::consensus::block::ModelDigest;
 use crate::consensus::ticket::Revocation;
 use crate::protocol::message::Response;
 use crate::sparse::gram::Gram;
@@ -63,6 +64,11 @@ pub enum Input {
     Validated(Option<f64>),
     /// The result of [`Output::Rate`](super::Output::Rate).
     Rated(Objections),
+    /// The mean time of a row whose result is not in the objective's cache yet.
+    UncachedRow(Time),
+    /// The [digest](crate::consensus::block::model_digest) of the finished run's model and its
+    /// [snapshot](super::Snapshot::of_end). The caller can send both to neighbors from now on.
+    Result(ModelDigest),
     /// The node's script goes on after the end of a loop, or exits.
     Progress(crate::sparse::progress::Progress),
     /// A neighbor's answer to a request; `None` when none came.

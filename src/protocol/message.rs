@@ -12,6 +12,7 @@ use crate::consensus::block::{CertifiedBlock, Control, Proposal};
 use crate::consensus::genesis::{Founding, Presence};
 use crate::consensus::header::Header;
 use crate::consensus::ledger::{Evidence, SegmentDelta};
+use crate::consensus::result::SignedResult;
 use crate::consensus::simplex::{View, VoteKind, VoteSignature};
 use crate::consensus::tally::VoteRequest;
 use crate::consensus::ticket::Pass;
@@ -46,6 +47,14 @@ pub enum Frame {
     Direct {
         /// The sender's lowest open height. `None` if it has lost such a link, and needs gossip.
         height: Option<u64>,
+    },
+    /// The sender has finished the run, and can send its final model. Only runs of SPSA from protocol
+    /// 25 on have these.
+    Result {
+        /// That model, with the signatures that the sender has.
+        result: SignedResult,
+        /// The headers that have changed the voters since the receiver's last height.
+        handovers: Vec<Header>,
     },
 }
 
@@ -198,7 +207,7 @@ pub enum Request {
     },
     /// A piece of a file with which a node can begin.
     Checkpoint {
-        /// Number of certified heights, a multiple of [`MODEL_EVERY`](crate::consensus::block::MODEL_EVERY).
+        /// Number of certified heights, a multiple of [`MODEL_EVERY`](crate::consensus::block::MODEL_EVERY) or all of a run.
         certified: u64,
         /// Which file.
         part: Part,

@@ -29,6 +29,7 @@ mod neighbors;
 mod output;
 mod released;
 mod restore;
+mod result;
 mod rules;
 mod run;
 mod run_state;
@@ -62,6 +63,7 @@ use crate::run::manifest::{Manifest, ManifestError};
 use blobs::Blobs;
 use method::{Context, Method, Notice};
 use neighbors::Tempo;
+use result::Results;
 use run::Run;
 
 /// Number of certified heights that are kept in memory, for neighbors that are a little behind. Older heights are
@@ -92,6 +94,7 @@ pub struct Protocol {
     backlog: VecDeque<(NodeId, StoredHeight)>,
     /// The verdict on the lowest open height, if history has brought it with the voters' signatures.
     certified_verdict: Option<agreed::Conclusion>,
+    results: Results,
     times: Times,
 }
 
@@ -124,6 +127,7 @@ impl Protocol {
             training: Training::new(&run),
             backlog: VecDeque::new(),
             certified_verdict: None,
+            results: Results::default(),
             times: Times::default(),
             run,
         })
@@ -156,6 +160,7 @@ impl Protocol {
             }
             Input::Disconnected(peer) => {
                 self.blobs.disconnect(&peer);
+                self.results.disconnect(&peer);
                 self.neighbors.disconnect(&self.run, &self.deciding, peer, now);
             }
             Input::Frame { from, bytes } => self.on_frame(from, &bytes, now, out),
@@ -175,13 +180,16 @@ impl Protocol {
             | Input::Distance(_)
             | Input::Validated(_)
             | Input::Rated(_)
+            | Input::UncachedRow(_)
             | Input::Progress(_)
             | Input::StopMeasuring => self.tell(Notice::Input(input), now, out),
             Input::Response { from, response } => self.on_response(from, response, now, out),
             Input::SyncFailed { from } => {
                 self.deciding.sync.end_fetching();
+                self.results.note_failed(&from);
                 self.neighbors.note_declined(&from, now);
             }
+            Input::Result(model) => self.tell_result(model, out),
             Input::Revoke(revocations) => self.deciding.requests.revoke(revocations),
             Input::Follow(follows) => self.run.follows = follows,
             Input::Rest(time) => self.times.rests_until = Some(now + time),
@@ -281,6 +289,8 @@ impl Protocol {
             self.deciding.make_requests(&self.run, can_leave);
             self.tell(Notice::Records, now, out);
             self.agree(now, out);
+            self.note_finished(now, out);
+            self.skip_to_result(now, out);
             self.work(now, out);
             self.neighbors.ask_for_direct_news(&self.run, &self.deciding, out);
             self.blobs.step(&self.run, &self.deciding, now, out);
@@ -313,7 +323,8 @@ impl Protocol {
             self.times.rests_until.or_else(|| self.deciding.view_due(&self.run, situation));
         let neighbors =
             self.neighbors.deadline().into_iter().chain(self.neighbors.recall_due(&self.run));
-        neighbors.chain(training).chain(deciding).chain(self.blobs.deadline()).min()
+        let downloads = self.blobs.deadline().into_iter().chain(self.results.deadline());
+        neighbors.chain(training).chain(deciding).chain(downloads).min()
     }
 
     fn offend(&mut self, peer: NodeId, offence: Offence, out: &mut Vec<Output>) {
@@ -465,7 +476,9 @@ impl Protocol {
     /// has even started.
     pub fn is_done(&self, now: Time, awaits: bool) -> bool {
         self.times.finished_at.is_some_and(|finished| {
-            self.neighbors.have_ended(&self.run, self.certified(), now, awaits)
+            // A node elsewhere may need this one's signature for a member that is behind.
+            let signs = self.lacks_signatures() && now.since(finished) < self.run.config.model_wait;
+            (!signs && self.neighbors.have_ended(&self.run, self.certified(), now, awaits))
                 || now.since(finished) > self.run.config.linger
         })
     }

@@ -22,6 +22,7 @@ use crate::run::manifest::Manifest;
 use crate::sparse::gram::Comparison;
 use crate::sparse::job::Job;
 use crate::sparse::plan::Plan;
+use crate::spsa::keeping_up::Lateness;
 use crate::spsa::rating::job::RatingJob;
 use crate::subspace::audit::Score;
 use crate::subspace::job::{Assignment, Trail};
@@ -337,6 +338,8 @@ pub enum Event {
     RolledBack(Rollback),
     /// Exchanges take so long that one machine alone would do as well. This is the plan of the last round.
     TooSlow(Plan),
+    /// This node's last records have all come too late, so it measures only now and then.
+    TooLate(Lateness),
     /// This member trains on the same minibatches as this node, so it adds little.
     SameMinibatches(NodeId),
     /// This member's script has begun with other seeds than this node's, so they may split their rows differently.

@@ -50,6 +50,10 @@ pub struct Ruleset {
     pub untrained_model_needs_lead: bool,
     /// All steps of a member count as they were taken: in its record's weight, in the run's step and in its credit.
     pub steps_as_taken: bool,
+    /// With SPSA, a run waits for slow and distant members within bounds, and credits whole records.
+    pub awaited_members: bool,
+    /// With SPSA, the voters [sign the final model](crate::consensus::result), so that a late member needs no history.
+    pub signed_results: bool,
     /// The rules of the subspace method.
     pub subspace: SubspaceRuleset,
     /// The rules of the sparse method.
@@ -108,6 +112,8 @@ impl Ruleset {
         target_ranges: true,
         untrained_model_needs_lead: true,
         steps_as_taken: true,
+        awaited_members: true,
+        signed_results: true,
         subspace: SubspaceRuleset {
             aggregator: Rule::selection,
             common_slots: 0,

@@ -27,10 +27,12 @@ use crate::link::{Agenda, LinkModel, Links};
 
 mod actions;
 mod outputs;
+mod row_cache;
 mod scripts;
 mod sync;
 
 pub use actions::Action;
+pub use row_cache::RowCache;
 pub use scripts::{ScriptAnswer, ScriptCall};
 
 /// The time of a step of the sparse method, in forward passes of a quarter of a minibatch.
@@ -127,6 +129,8 @@ pub struct SimNode {
     copied_log: Vec<Entry>,
     /// Time of a forward pass of a quarter of a minibatch. A probe needs one per slot.
     pub pass_time: Time,
+    /// With SPSA, makes rows costly the first time that they are drawn.
+    pub row_cache: Option<RowCache>,
     busy_until: Time,
     /// The steps that it has taken since its last cut.
     steps_ahead: u16,
@@ -214,6 +218,7 @@ impl<T: Trainer> Simulation<T> {
                 stored: BTreeSet::new(),
                 copied_log: Vec::new(),
                 pass_time: Time::from_millis(5),
+                row_cache: None,
                 busy_until: Time::ZERO,
                 steps_ahead: 0,
                 paused_until: Time::ZERO,

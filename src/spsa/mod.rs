@@ -10,12 +10,14 @@
 //! | The mean of the others moves the model. | [`update`] | |
 //! | Later, members check by new probes whose records have helped. | [`rating`] | |
 //!
-//! [`size`] fits the rounds to the members' speed and links. `protocol/training/projected/spsa.rs`
+//! [`size`] fits the rounds to the members' speed and links, and [`keeping_up`] lets a member sit out
+//! that is too slow even so. `protocol/training/projected/spsa.rs`
 //! connects these parts to gossip and consensus.
 
 pub mod aggregation;
 pub mod clock;
 pub mod deal;
+pub mod keeping_up;
 pub mod lb8;
 pub mod probe;
 pub mod rating;

@@ -30,6 +30,9 @@ const FREE_BYTES: usize = 2048;
 /// room for such a height.
 const JOINED_HEIGHT_BYTES: usize = 1 << 19;
 
+/// A height waits for a distant member, so its rounds cannot be more frequent than this.
+const ROUNDS_PER_ROUND_TRIP: f64 = 3.0;
+
 /// The largest factor of a probe's rows.
 const ROW_FACTOR_MAX: u8 = 4;
 
@@ -74,6 +77,8 @@ pub struct LinkTimes {
     pub shortest_s: f64,
     /// The mean of the last round trips. It includes the time that frames queue.
     pub mean_s: f64,
+    /// The shortest round trip to the most distant member for which the run waits.
+    pub farthest_s: f64,
 }
 
 /// What a member proposes, or what the members have agreed on. [`RoundPlan::new`] limits both numbers.
@@ -97,6 +102,7 @@ impl RoundSize {
         let by_speed = ROUND_S.max(links.shortest_s) / probe.shortest_s;
         let probes = by_speed.min(by_links);
         let waiting_s = if by_links < present { links.mean_s } else { links.shortest_s };
+        let waiting_s = waiting_s.max(links.farthest_s / ROUNDS_PER_ROUND_TRIP);
         // More rows are worth only time that would be idle, also on a busy machine.
         let row_factor = waiting_s / (present * probe.mean_s);
         RoundSize { probes: (probes as u16).max(1), row_factor: (row_factor as u8).max(1) }

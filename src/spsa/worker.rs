@@ -34,12 +34,23 @@ pub(crate) struct Prober {
     row_times_s: VecDeque<f64>,
     /// The probes of the last record, times their rows.
     record_rows: f64,
+    /// The rows of the last record.
+    rows: u32,
+    /// The time of a row whose result is not in the objective's cache yet.
+    pub(crate) uncached_row: Time,
 }
 
 impl Prober {
     pub(crate) fn new(settings: Spsa, clock: GradientClock, poisson: PoissonClock) -> Prober {
         let ticks = Ticks::new(clock, poisson);
-        Prober { settings, ticks, row_times_s: VecDeque::new(), record_rows: 0.0 }
+        Prober {
+            settings,
+            ticks,
+            row_times_s: VecDeque::new(),
+            record_rows: 0.0,
+            rows: 0,
+            uncached_row: Time::ZERO,
+        }
     }
 
     /// The number of probes to make next, after `done` ones of this record. The run's rounds take
@@ -57,6 +68,7 @@ impl Prober {
         let probes = plan.table.probes();
         if done == 0 {
             self.record_rows = probes as f64 * f64::from(plan.rows);
+            self.rows = plan.rows;
             self.ticks.take(self.record_s().unwrap_or(0.0), now)?;
         }
         let piece_s = pace_s.clamp(PIECE_MIN_S, PIECE_MAX_S);
@@ -85,11 +97,28 @@ impl Prober {
         Some(self.row_s(TIMED_PIECES)? * self.record_rows)
     }
 
+    /// The mean seconds per probe and row of the last pieces.
+    fn mean_row_s(&self) -> Option<f64> {
+        let pieces = self.row_times_s.len();
+        (pieces > 0).then(|| self.row_times_s.iter().sum::<f64>() / pieces as f64)
+    }
+
+    /// The seconds that a whole record usually takes, with the time in which other work has the core.
+    pub(crate) fn mean_record_s(&self) -> Option<f64> {
+        Some(self.mean_row_s()? * self.record_rows)
+    }
+
+    /// The seconds that a whole record would take if none of its rows were in a cache.
+    pub(crate) fn uncached_record_s(&self) -> Option<f64> {
+        Some(self.mean_record_s()?.max(f64::from(self.rows) * self.uncached_row.as_secs_f64()))
+    }
+
     /// The bytes with which this member proposes a size, while rounds have this plan.
     pub(crate) fn proposal(&self, plan: RoundPlan, links: LinkTimes) -> [u8; RoundSize::LEN] {
-        let Some(row_s) = self.row_s(TIMED_PIECES) else { return [0; RoundSize::LEN] };
+        let Some((row_s, mean_s)) = self.row_s(TIMED_PIECES).zip(self.mean_row_s()) else {
+            return [0; RoundSize::LEN];
+        };
         let rows = f64::from(self.settings.rows);
-        let mean_s = self.row_times_s.iter().sum::<f64>() / self.row_times_s.len() as f64;
         let probe = ProbeTimes { shortest_s: rows * row_s, mean_s: rows * mean_s };
         RoundSize::proposed(probe, links, plan.table.probes()).to_bytes()
     }

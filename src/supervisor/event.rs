@@ -132,6 +132,8 @@ pub struct Standing {
     pub owes_model: bool,
     /// Whether the run has ended, and the node stays for late members.
     pub is_staying: bool,
+    /// For how long at most a finished node still stays, if a member is fetching from it.
+    pub serving_limit: Option<Time>,
     /// The time after which the node gives up, if it has such a limit and has made no progress for
     /// a while.
     pub stall_limit: Option<Time>,

@@ -64,6 +64,14 @@ impl Running {
             let on = if standing.owes_model { Awaited::CutOffMember } else { Awaited::Handover };
             return Wait { on, until: Limit::Silence(deadlines.handover), then: Then::End };
         }
+        if let Some(limit) = standing.serving_limit.filter(|_| standing.script == ScriptPhase::None)
+        {
+            return Wait {
+                on: Awaited::FetchingMember,
+                until: Limit::Silence(limit),
+                then: Then::End,
+            };
+        }
         match standing.script {
             _ if awaits_founders(&standing) => Wait::endless(Awaited::Founders),
             ScriptPhase::None if standing.is_staying => Wait::endless(Awaited::LateMembers),

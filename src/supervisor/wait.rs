@@ -61,6 +61,8 @@ pub enum Awaited {
     Handover,
     /// A member that was cut off shortly before the end, to come for the last model.
     CutOffMember,
+    /// A member that is behind at the run's end, to fetch what it lacks.
+    FetchingMember,
     /// The node, to write its model and stop.
     NodeStop,
     /// Scripts that are being ended.
@@ -123,7 +125,7 @@ impl Awaited {
         use Awaited::*;
         let seconds = match self {
             NewProject | Progress => 0,
-            Creator | Voters => 2,
+            Creator | Voters | FetchingMember => 2,
             LastSteps | Handover | CutOffMember => 5,
             FirstStep | Round | NodeStop => 60,
             OwnWork | Inviter | Founders | User | Packages | Script | RunEnd | LateMembers
@@ -153,6 +155,7 @@ impl fmt::Display for Awaited {
             Awaited::LateMembers => "members that come late",
             Awaited::Handover => "the voters to agree that this node leaves",
             Awaited::CutOffMember => "a member that was cut off, to give it the final model",
+            Awaited::FetchingMember => "a member that is still fetching the final model",
             Awaited::NodeStop => "the node to write its model and stop",
             Awaited::ScriptExit => "your script to exit",
             Awaited::Restart => "the next start of your script",

@@ -13,13 +13,14 @@ mod standardized;
 mod tokens;
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use ndarray::Array2;
 use rumormill_data::{Dataset, Features, Table};
 use rumormill_model::math::Math;
 use rumormill_model::objective::device::Device;
 use rumormill_model::objective::{
-    BatchedProbes, Confusion, Evaluation, LinearHead, Objective, PageProbes, Scratch, Split,
+    BatchedProbes, Confusion, Evaluation, Goals, LinearHead, Objective, PageProbes, Scratch, Split,
     TableModel, parts,
 };
 use rumormill_model::params::{End, State, TensorSpec};
@@ -44,6 +45,9 @@ trait Goal: Send + Sync {
 
     /// Adds the predictions that an exported `head` makes for a row.
     fn evaluate(&self, head: &NewHead, split: Split, row: u32, kept: &[f32], sums: &mut Sums);
+
+    /// The class of each training row, if a row has one.
+    fn labels(&self) -> Option<&[u16]>;
 
     /// The same goal with class `c` called `C − 1 − c` in training.
     fn with_flipped_labels(&self) -> Arc<dyn Goal>;
@@ -267,6 +271,19 @@ impl Objective for LinearProbe {
 
     fn with_flipped_labels(&self) -> Option<Arc<dyn Objective>> {
         Some(Arc::new(LinearProbe { goal: self.goal.with_flipped_labels(), ..self.clone() }))
+    }
+
+    fn goals(&self) -> Option<Goals<'_>> {
+        self.goal.labels().map(Goals::Classes)
+    }
+
+    fn with_logit_offsets(&self, logit_offsets: Vec<f32>) -> Option<Arc<dyn Objective>> {
+        let outline = Dataset { logit_offsets, ..self.outline.clone() };
+        Some(Arc::new(LinearProbe { outline, ..self.clone() }))
+    }
+
+    fn uncached_row_time(&self) -> Option<Duration> {
+        self.frozen.row_time()
     }
 
     fn training_rows(&self) -> Option<usize> {

@@ -81,7 +81,9 @@ impl RunArgs {
         }
         let method = self.named_method(choice)?;
         let choice = choice.within(method.unwrap_or_default())?;
-        let mut schema = self.schema()?;
+        let settled = self.settled()?;
+        let founders_balance = settled.as_ref().map(|settled| settled.balance.clone());
+        let mut schema = settled.map(|settled| settled.schema);
         let is_for_sites = self.is_for_sites(method, schema.as_ref())?;
         if let Some(schema) = schema.as_mut().filter(|_| is_for_sites) {
             schema.smoothing = schema.smoothing.max(method::SITES_SMOOTHING);
@@ -123,6 +125,7 @@ impl RunArgs {
         } else {
             if method == MethodKind::Spsa {
                 self.plan_spsa(&mut run)?;
+                run.manifest.balance = spsa::balance(&run, founders_balance)?;
             }
             self.calibrate(&mut run, &length, nodes, choice)?;
             if run.manifest.spsa.is_some() && run.measuring_s < RETIMED_S {

@@ -4,6 +4,7 @@ use std::path::Path;
 use std::sync::Arc;
 
 use anyhow::{Context, Result, anyhow};
+use rumormill::data::balance::Balance;
 use rumormill::data::founders::{Founder, are_uneven, differences};
 use rumormill::data::schema::{Outline, Schema};
 use rumormill::data::shard::Shards;
@@ -32,6 +33,13 @@ pub struct FoundersRows {
     pub outline: Outline,
     /// All founders, with their summaries.
     pub founders: Vec<Founder>,
+}
+
+/// What follows from the founders' rows.
+pub(super) struct Settled {
+    pub(super) schema: Schema,
+    /// How members draw their rows, if the run is one of SPSA.
+    pub(super) balance: Balance,
 }
 
 /// What `rumormill look --summary` prints, and `rumormill init --summary` reads.
@@ -65,8 +73,8 @@ impl FoundersRows {
         Ok(())
     }
 
-    /// Settles the schema, and warns of what differs between the founders.
-    fn settle(self) -> Result<Schema> {
+    /// Settles the schema and the balance of SPSA's draws, and warns of what differs between the founders.
+    fn settle(self) -> Result<Settled> {
         let summaries = Vec::from_iter(self.founders.iter().map(|founder| founder.summary.clone()));
         let schema = Schema::settle(self.outline, &summaries).context("the rows of all members")?;
         let mut shown = differences(&schema.outline, &self.founders);
@@ -76,7 +84,8 @@ impl FoundersRows {
         if !more.is_empty() {
             say!("warning: the members' files also differ in {more}");
         }
-        Ok(Schema { doubtful: shown.into_iter().map(|found| found.column).collect(), ..schema })
+        let doubtful = shown.into_iter().map(|found| found.column).collect();
+        Ok(Settled { balance: schema.balance(&summaries), schema: Schema { doubtful, ..schema } })
     }
 }
 
@@ -98,8 +107,8 @@ impl RunArgs {
         Ok(FoundersRows { outline, founders: vec![founder(source.data.as_ref(), own)] })
     }
 
-    /// The schema of a new run, if its members bring files.
-    pub(super) fn schema(&self) -> Result<Option<Schema>> {
+    /// What follows from the founders' rows for a new run, if its members bring files.
+    pub(super) fn settled(&self) -> Result<Option<Settled>> {
         if !self.has_own_files() {
             return Ok(None);
         }

@@ -2,8 +2,10 @@
 
 use anyhow::Result;
 use rumormill::base::id::RunId;
+use rumormill::data::balance::{Balance, are_even, class_counts, have_large_tail};
+use rumormill::data::shard::Shards;
 use rumormill::model::direction::Basis;
-use rumormill::model::objective::ModelSpec;
+use rumormill::model::objective::{Goals, ModelSpec};
 use rumormill::run::manifest::{Manifest, Spsa, Width};
 use rumormill::spsa::size::{self, RoundPlan};
 use rumormill::spsa::width::Trials;
@@ -74,6 +76,27 @@ impl RunArgs {
     }
 }
 
+/// How the members of a new run balance their draws. With own rows, that follows from the `founders`'.
+/// `None` if all members have about the same rows of each class, or if the model has no such draws.
+pub(super) fn balance(run: &Prepared, founders: Option<Balance>) -> Result<Option<Balance>> {
+    let labels = match run.task.objective()?.goals() {
+        None => return Ok(None),
+        Some(_) if founders.is_some() => return Ok(founders),
+        Some(Goals::Targets(targets)) => {
+            return Ok(have_large_tail(targets.iter().copied()).then_some(Balance::OF_TARGETS));
+        }
+        Some(Goals::Classes(labels)) => labels,
+    };
+    let classes = run.dataset.class_names.len();
+    let of_rows =
+        |rows: &Vec<u32>| class_counts(rows.iter().map(|row| labels[*row as usize]), classes);
+    let members = if run.shards.are_dealt() { run.manifest.founders.count() } else { 1 };
+    let shards = run.shards.split(labels, members, run.manifest.seed)?;
+    let is_needed = matches!(run.shards, Shards::Dirichlet(_))
+        || !are_even(&class_counts(labels.iter().copied(), classes));
+    Ok(is_needed.then(|| Balance::new(&Vec::from_iter(shards.iter().map(of_rows)))))
+}
+
 /// The first learning rate of a run that needs no trials for it.
 pub(super) fn known_step(run: &Prepared) -> Option<f64> {
     if run.spec.is_linear_probe() {
@@ -137,6 +160,9 @@ pub(super) fn statement(manifest: &Manifest) -> Option<String> {
     );
     if !manifest.spsa?.fixed {
         text += "; later rounds follow the members' speed and links";
+    }
+    if manifest.balance.as_ref().is_some_and(|balance| !balance.mixture.is_empty()) {
+        text += "; members draw their classes equally often, and adjust the logits for that";
     }
     if manifest.probe_width() != Width::USUAL {
         text += &format!("; probes are {} wide (--probe-width)", manifest.probe_width().epsilon());

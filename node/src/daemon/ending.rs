@@ -1,6 +1,6 @@
 //! The end of a node: its final model, and its result.
 
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use rumormill::protocol::message::Refusal;
 use rumormill::run::failure::Failure;
@@ -11,8 +11,8 @@ use tracing::warn;
 use crate::daemon::compute::trainer::Quality;
 use crate::daemon::error::DaemonError;
 use crate::daemon::peers::address_book::AddressBook;
-use crate::daemon::report::members;
 use crate::daemon::report::summary::NodeSummary;
+use crate::daemon::report::{classes, members};
 use crate::daemon::setup::{Ending, NodeEnd};
 use crate::daemon::state::Daemon;
 use crate::net::IdleNetwork;
@@ -24,8 +24,23 @@ const CLOSE_WAIT: Duration = Duration::from_secs(3);
 const LINK_WAIT: Duration = Duration::from_secs(3);
 
 impl Daemon {
+    /// Whether the run is finished, and no member needs this node any more. One that `was_finished`
+    /// at its start waits only if a member has missed the end.
+    pub(super) fn may_exit(&mut self, was_finished: bool) -> bool {
+        if self.life.stay || !self.protocol.is_finished() {
+            return false;
+        }
+        self.presence.note_end(&self.protocol, self.peers.links.keys());
+        let awaits = match was_finished {
+            true => !self.presence.lacking(&self.protocol).is_empty(),
+            false => self.awaits_somebody(),
+        };
+        self.protocol.is_done(self.now(), awaits)
+            && self.sync.serving.time_left(&self.protocol, Instant::now()).is_none()
+    }
+
     /// Whether a neighbor is still to come. A node that decides alone can finish a short run while a link is being opened.
-    pub(super) fn awaits_somebody(&self) -> bool {
+    fn awaits_somebody(&self) -> bool {
         let has_link = |peer| self.peers.links.values().any(|linked| *linked == peer);
         self.network.awaits_somebody() || !self.network.connected_within(LINK_WAIT).all(has_link)
     }
@@ -111,8 +126,8 @@ impl Daemon {
         let guard =
             self.protocol.state().guard().filter(|_| self.protocol.manifest().has_scripts());
         let ruin = guard.is_some_and(script_loss::is_ruined).then_some(Failure::Diverged);
-        let lacking =
-            Vec::from_iter(self.presence.lacking(&self.protocol).map(|id| self.names.label(id)));
+        let lacking = self.presence.lacking(&self.protocol);
+        let lacking = Vec::from_iter(lacking.iter().map(|id| self.names.label(id)));
         let mut status_report = self.inspect().status_report();
         let mut treatments = Vec::new();
         if self.protocol.manifest().lab {
@@ -126,7 +141,13 @@ impl Daemon {
             (self.network.close(CLOSE_WAIT).await, None)
         };
         let baseline = self.compute.baseline.filter(|_| ending == Ending::Certified);
+        let mut never_predicted = Vec::new();
+        if ending == Ending::Certified {
+            never_predicted =
+                classes::never_predicted(&self.reports.class_names, &report.test.confusion);
+        }
         status_report.line = NodeSummary {
+            never_predicted,
             failure: baseline.and_then(|baseline| baseline.failure(&report.test)).or(ruin),
             accuracy: report.test.accuracy,
             loss: report.test.loss,

@@ -4,6 +4,7 @@ use std::time::{Duration, Instant};
 
 use libp2p::PeerId;
 use rumormill::base::id::{Height, NodeId};
+use rumormill::base::time::Time;
 use rumormill::model::params::State;
 use rumormill::protocol::message::{Request, Response};
 use rumormill::protocol::{CatchUp, Entry, Input, Offence, Protocol};
@@ -228,7 +229,11 @@ impl Daemon {
             }
             Done::Found(DiskResult::Answer { peer, token, response }) => {
                 let response = self.faults.falsify(response);
-                self.peers.answer(&self.protocol, &mut self.network, peer, token, response);
+                let len =
+                    self.peers.answer(&self.protocol, &mut self.network, peer, token, response);
+                if let Some(node) = node_of(peer) {
+                    self.sync.serving.note(&self.protocol, node, len, Instant::now());
+                }
             }
             Done::Found(DiskResult::Loaded { id, blob }) => {
                 self.feed(Input::Loaded { id, blob })?
@@ -254,6 +259,10 @@ impl Daemon {
     fn begin(&mut self, begun: VerifiedCheckpoint) -> Result<(), DaemonError> {
         let VerifiedCheckpoint { from, snapshot, handovers, state } = begun;
         let certified = Height(snapshot.certified());
+        // History, or the run's result, may have overtaken the download.
+        if certified.0 <= self.protocol.certified() {
+            return self.feed(Input::SyncFailed { from });
+        }
         let manifest = self.protocol.manifest().clone();
         let mut protocol = Protocol::new(manifest, self.keys.clone(), self.config.clone())?;
         let entry = Entry::Snapshot(snapshot, handovers);
@@ -275,6 +284,10 @@ impl Daemon {
     }
 
     pub(super) fn on_measured(&mut self, measured: Measured) -> Result<(), DaemonError> {
+        let objective = self.compute.trainer.objective();
+        if let Some(time) = objective.and_then(|objective| objective.uncached_row_time()) {
+            self.feed(Input::UncachedRow(Time::from_secs_f64(time.as_secs_f64())))?;
+        }
         self.feed(match measured {
             Measured::Gradients(assignment, grads) => Input::Gradients { assignment, grads },
             Measured::Trained(trained) => Input::Trained(trained),

@@ -12,7 +12,7 @@ use crate::daemon::peers::private_runs::unix_s;
 use crate::daemon::report::members;
 use crate::daemon::setup::{Ending, NodeEnd};
 use crate::daemon::state::{Daemon, Life};
-use crate::daemon::sync::NamedModel;
+use crate::daemon::sync::Named;
 use crate::storage::restored::Note;
 
 /// Number of network events that are handled before the loop looks at its other sources again.
@@ -42,11 +42,10 @@ impl Daemon {
 
     async fn run_loop(&mut self) -> Result<Ending, DaemonError> {
         self.life.started = Instant::now();
-        // A node that is started again after the end need not wait for others.
         let was_finished = self.protocol.is_finished();
         if was_finished {
             warn!(
-                "this run has ended before, so nothing is trained; its creator can go on from its model with `share --train-on`, or name a new file for a new run, as in `share --run new.toml`"
+                "this run has ended before, so nothing is trained; `node --stay` serves its model to members that lack it. Its creator can go on from its model with `share --train-on`, or name a new file for a new run, as in `share --run new.toml`"
             );
         }
         self.begin_script()?;
@@ -57,11 +56,8 @@ impl Daemon {
         self.revoke().unwrap_or_else(|error| warn!("{error:#}"));
         self.feed(Input::Wake)?;
         let ending = loop {
-            if !self.life.stay && self.protocol.is_finished() {
-                let awaits = !was_finished && self.awaits_somebody();
-                if self.protocol.is_done(self.now(), awaits) {
-                    break Ending::Certified;
-                }
+            if self.may_exit(was_finished) {
+                break Ending::Certified;
             }
             if self.life.timeout.is_some_and(|timeout| self.life.started.elapsed() > timeout) {
                 break match self.protocol.is_finished() {
@@ -102,10 +98,7 @@ impl Daemon {
                 Some(gram) = self.compute.grams.next() => self.feed(Input::Compared(gram))?,
                 event = self.compute.said.next() => self.on_script(event)?,
                 done = self.disk.next() => self.on_disk(done)?,
-                Some(NamedModel { certified, chain, digest }) = self.sync.digests.recv() => {
-                    self.protocol.tell_model(certified, chain, digest);
-                    self.feed(Input::Wake)?;
-                }
+                Some(named) = self.sync.digests.recv() => self.on_named(named)?,
                 () = tokio::time::sleep(sleep) => self.feed(Input::Wake)?,
                 _ = self.life.stop.recv() => {
                     break match self.protocol.is_finished() {
@@ -121,6 +114,16 @@ impl Daemon {
             self.on_disk(done)?;
         }
         Ok(ending)
+    }
+
+    fn on_named(&mut self, named: Named) -> Result<(), DaemonError> {
+        match named {
+            Named::Checkpoint { certified, chain, digest } => {
+                self.protocol.tell_model(certified, chain, digest);
+                self.feed(Input::Wake)
+            }
+            Named::Result(digest) => self.feed(Input::Result(digest)),
+        }
     }
 
     pub(super) fn has_stalled(&mut self) -> bool {
@@ -139,6 +142,7 @@ impl Daemon {
         self.stated.follow(&self.protocol, &mut self.disk);
         self.peers.are_needless = self.compute.has_script_ended_training();
         self.presence.note_end(&self.protocol, self.peers.links.keys());
+        self.sync.name_result_if_due(&self.protocol, &self.compute.trainer);
         if self.reports.is_due() {
             self.reports.standing = Some(self.standing());
             self.reports.publish(&self.protocol, &self.network, &mut self.disk);
@@ -179,7 +183,9 @@ impl Daemon {
     }
 
     /// How this node stands, for its supervisor. The script's phase is added there.
-    fn standing(&self) -> Standing {
+    fn standing(&mut self) -> Standing {
+        let serving = self.sync.serving.time_left(&self.protocol, Instant::now());
+        let serving = serving.filter(|_| !self.life.stay);
         let has_neighbor = !self.peers.links.is_empty();
         let is_started = self.protocol.is_started();
         let fetch = self.sync.fetch.as_ref();
@@ -192,6 +198,7 @@ impl Daemon {
         let time_left = standstill.and_then(|watch| watch.time_left(self.life.started.elapsed()));
         Standing {
             stall_limit: time_left.map(|left| Time::from_secs_f64(left.as_secs_f64())),
+            serving_limit: serving.map(|left| Time::from_secs_f64(left.as_secs_f64())),
             awaits_founders: !is_started && (has_creator || !self.life.is_guest),
             has_voters: is_started && self.inspect().has_voters()
                 || fetch.is_some() && has_neighbor,

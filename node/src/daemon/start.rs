@@ -82,6 +82,7 @@ impl Daemon {
         let (command_sender, commands) = mpsc::channel(COMMANDS_MAX);
         let (progress, watcher) = watch::channel(ProgressUpdate::default());
         let directory = storage.directory.as_deref();
+        let class_names = training.dataset.class_names.clone();
         let history = reporting.history.map(|files| History::new(files, training.dataset));
         let names = Names::new(directory, &keys, connections.name).with_graph(emulation.names);
 
@@ -107,6 +108,7 @@ impl Daemon {
             reports: Reports::new(
                 progress,
                 history,
+                class_names,
                 reporting.gradient_s,
                 directory,
                 reporting.wait,

@@ -160,7 +160,7 @@ async fn start(
         return Ok(Some(End { code: 0, members }));
     }
     outcome.status_report.line.accuracy_alone = alone.try_recv().ok();
-    let code = finish(args, &plan.file.run.model, &directory, &outcome)?;
+    let code = finish(args, &plan.file.run, &directory, &outcome)?;
     // A script that has crashed after a loop may have another one.
     if outcome.have_scripts_ended && !session.is_some_and(|session| session.has_crashed()) {
         write_atomically(&ended_file, [])?;
@@ -169,9 +169,10 @@ async fn start(
     if code == 0 && has_ended && !args.with_parent {
         if !outcome.lacking.is_empty() && !only_serves {
             say!(
-                "{} may lack the final model; `{}` serves it, without your script",
+                "{} may lack the final model; `{}` serves it{}",
                 rumormill::data::listed(outcome.lacking.into_iter()),
-                command_for("node --stay", &directory)
+                command_for("node --stay", &directory),
+                if plan.file.run.has_scripts() { ", without your script" } else { "" }
             );
         }
         command_line::how_to_train_on(&plan.file.run, run_key.is_some())

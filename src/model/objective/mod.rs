@@ -126,6 +126,23 @@ pub trait Objective: Any + Send + Sync {
         None
     }
 
+    /// What the training rows should give, if the objective can have [balanced draws](rumormill_data::balance).
+    fn goals(&self) -> Option<Goals<'_>> {
+        None
+    }
+
+    /// The same model with these offsets, instead of its dataset's, on the classes' logits in training.
+    /// It exists if the model has [`Objective::goals`].
+    fn with_logit_offsets(&self, offsets: Vec<f32>) -> Option<Arc<dyn Objective>> {
+        let _ = offsets;
+        None
+    }
+
+    /// The mean time that a row has taken when its result was not in the cache yet, if there is a cache.
+    fn uncached_row_time(&self) -> Option<Duration> {
+        None
+    }
+
     /// Number of rows of the training table, if the objective cuts the data into rows of its own. Running text becomes
     /// blocks of tokens. `None`: the rows are those of the dataset.
     fn training_rows(&self) -> Option<usize> {
@@ -192,6 +209,15 @@ pub trait Objective: Any + Send + Sync {
     fn notes(&self) -> Vec<String> {
         Vec::new()
     }
+}
+
+/// What the rows of a training table should give.
+#[derive(Clone, Copy, Debug)]
+pub enum Goals<'a> {
+    /// The class of each row, whose loss is a cross entropy.
+    Classes(&'a [u16]),
+    /// The standardized target of each row.
+    Targets(&'a [f32]),
 }
 
 /// The mean over many rows, from the means over at most `batch` of them.

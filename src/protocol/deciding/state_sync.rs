@@ -85,6 +85,11 @@ impl StateSync {
         self.is_fetching
     }
 
+    /// Notes that the caller was asked to fetch the run's result.
+    pub(in crate::protocol) fn begin_fetching(&mut self) {
+        self.is_fetching = true;
+    }
+
     /// Notes that the model could not be fetched.
     pub(in crate::protocol) fn end_fetching(&mut self) {
         self.is_fetching = false;

@@ -67,7 +67,12 @@ impl Neighbors {
     /// The medians over all links of their shortest and their usual round trips.
     pub(in crate::protocol) fn link_times(&self) -> LinkTimes {
         let shortest_s = median(self.all.values().filter_map(|link| link.exchanges.shortest_s));
-        LinkTimes { shortest_s, mean_s: self.round_trip_s() }
+        LinkTimes { shortest_s, mean_s: self.round_trip_s(), farthest_s: 0.0 }
+    }
+
+    /// The shortest round trip to each neighbor that has answered, in seconds.
+    pub(in crate::protocol) fn distances_s(&self) -> impl Iterator<Item = (&NodeId, f64)> {
+        self.all.iter().filter_map(|(peer, link)| Some((peer, link.exchanges.shortest_s?)))
     }
 }
 

@@ -62,6 +62,8 @@ pub(super) struct Exchanges {
 pub(super) struct LinkFrames {
     pub(super) sequence: u8,
     pub(super) received: Option<u8>,
+    /// When the last frame of an exchange came.
+    pub(super) received_at: Time,
     pub(super) lost_track: bool,
     pub(super) send_full: bool,
 }

@@ -35,6 +35,10 @@ const SLOW_S: f64 = 0.02;
 /// Up to this many neighbors on slow links are all told at once what this node says in a decision.
 const SPOKEN_TO_MAX: usize = 8;
 
+/// A neighbor keeps up while it lacks at most this number of heights. A fast run certifies that many
+/// within a long round trip.
+const BEHIND_MAX: u64 = 64;
+
 /// A member whose link was lost.
 struct CutOff {
     at: Time,
@@ -122,6 +126,31 @@ impl Neighbors {
     pub fn greeted(&self) -> impl Iterator<Item = (&NodeId, u64)> {
         let greeted = self.all.iter().filter(|(_, link)| link.is_greeted());
         greeted.map(|(peer, link)| (peer, link.certified()))
+    }
+
+    /// The neighbors that answer, and are not far behind this number of `certified` heights.
+    pub(super) fn keeping_up(
+        &self,
+        run: &Run,
+        certified: u64,
+        now: Time,
+    ) -> impl Iterator<Item = &NodeId> {
+        let patience = run.config.patience;
+        let keeps_up = move |link: &Link| {
+            link.has_exchanged()
+                && link.difference().is_none()
+                && now.since(link.frames.received_at) <= patience
+                && certified.saturating_sub(link.certified()) <= BEHIND_MAX
+        };
+        self.all.iter().filter(move |(_, link)| keeps_up(link)).map(|(peer, _)| peer)
+    }
+
+    /// Whether more of the neighbors that vote have certified a height than can be faulty.
+    pub(super) fn have_certified(&self, run: &Run, deciding: &Deciding, height: u64) -> bool {
+        let voters = deciding.state().voters().voting();
+        let votes = |peer: &NodeId| deciding.origin(peer).is_some_and(|it| voters.contains(&it));
+        let ahead = self.greeted().filter(|(peer, certified)| *certified > height && votes(peer));
+        ahead.count() > run.rules.manifest.faulty_of(voters.len())
     }
 
     pub(super) fn greet(&mut self, peer: NodeId) {
@@ -311,6 +340,11 @@ impl Neighbors {
     ) -> impl Iterator<Item = (&NodeId, u64)> {
         let recent = self.cut_off.iter().filter(move |(_, lost)| now.since(lost.at) <= span);
         recent.map(|(member, lost)| (member, lost.certified))
+    }
+
+    /// The members whose links were lost before they had certified the end.
+    pub fn cut_off(&self) -> impl Iterator<Item = &NodeId> {
+        self.cut_off.keys()
     }
 
     /// The exchanges with every neighbor. DADAO's constants hold for the realized rate.

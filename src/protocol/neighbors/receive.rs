@@ -41,6 +41,7 @@ impl Neighbors {
         deciding: &Deciding,
         from: NodeId,
         exchange: &Exchange,
+        now: Time,
         out: &mut Vec<Output>,
     ) {
         if exchange.stage != Stage::Open && self.asking.asked.is_some_and(|(peer, _)| peer == from)
@@ -57,6 +58,7 @@ impl Neighbors {
             link.lose_track();
         }
         link.frames.received = Some(exchange.sequence);
+        link.frames.received_at = now;
         if exchange.ask_full {
             link.resend();
         }

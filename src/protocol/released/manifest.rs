@@ -11,20 +11,21 @@ use bincode::{Decode, Encode, impl_borrow_decode};
 use crate::base::codec;
 use crate::run::manifest::{
     Admission, DIRECT_VERSION, Founders, HARDENED_VERSION, JSON_LEN_MAX, LOCAL_STEPS_VERSION,
-    Manifest, ManifestError, MethodKind, OLDEST_VERSION, PROTOCOL_VERSION, REFERENCES_VERSION,
-    VERDICTS_VERSION, is_default, require,
+    Manifest, ManifestError, MethodKind, OLDEST_VERSION, PROTOCOL_VERSION, RATINGS_VERSION,
+    REFERENCES_VERSION, VERDICTS_VERSION, is_default, require,
 };
 use crate::sparse::settings::Sparse;
 use crate::spsa::size;
 
 /// Runs of these versions go on. The others were never released.
-const VERSIONS: [u16; 7] = [
+const VERSIONS: [u16; 8] = [
     OLDEST_VERSION,
     LOCAL_STEPS_VERSION,
     HARDENED_VERSION,
     REFERENCES_VERSION,
     VERDICTS_VERSION,
     DIRECT_VERSION,
+    RATINGS_VERSION,
     PROTOCOL_VERSION,
 ];
 
@@ -206,6 +207,11 @@ impl Manifest {
             version > DIRECT_VERSION || self.spsa.is_none(),
             "version",
             "must be above {DIRECT_VERSION} for the settings in spsa"
+        );
+        require!(
+            version > RATINGS_VERSION || self.balance.is_none(),
+            "version",
+            "must be above {RATINGS_VERSION} for the settings in balance"
         );
         let has_guests = matches!(self.founders, Founders::Minimum(2..));
         require!(

@@ -1,4 +1,4 @@
-//! The rules and bytes of the released protocols 15 and 19 to 23.
+//! The rules and bytes of the released protocols 15 and 19 to 24.
 //!
 //! **This folder is frozen.** Opening the log of such a run computes each height again, and must find the same bits.
 //! `src/simulator/network/released.rs` and `tests/compatibility/` pin that.
@@ -16,15 +16,18 @@ pub(super) use judge::ReleasedJudge;
 use crate::model::math::Math;
 use crate::run::manifest::{
     DIRECT_VERSION, HARDENED_VERSION, LOCAL_STEPS_VERSION, Manifest, OLDEST_VERSION,
-    REFERENCES_VERSION, VERDICTS_VERSION,
+    RATINGS_VERSION, REFERENCES_VERSION, VERDICTS_VERSION,
 };
 use crate::run::ruleset::{Ruleset, SparseRuleset, SubspaceRuleset};
+
+const RELEASE_0_7: Ruleset =
+    Ruleset { awaited_members: false, signed_results: false, ..Ruleset::PRESENT };
 
 const RELEASE_0_6: Ruleset = Ruleset {
     target_ranges: false,
     untrained_model_needs_lead: false,
-    sparse: SparseRuleset { excused_leads: false, ..Ruleset::PRESENT.sparse },
-    ..Ruleset::PRESENT
+    sparse: SparseRuleset { excused_leads: false, ..RELEASE_0_7.sparse },
+    ..RELEASE_0_7
 };
 
 const RELEASE_0_5: Ruleset = Ruleset { common_validation: false, ..RELEASE_0_6 };
@@ -78,6 +81,7 @@ impl Manifest {
             REFERENCES_VERSION => &RELEASE_0_4,
             VERDICTS_VERSION => &RELEASE_0_5,
             DIRECT_VERSION => &RELEASE_0_6,
+            RATINGS_VERSION => &RELEASE_0_7,
             _ => &Ruleset::PRESENT,
         }
     }

@@ -33,6 +33,9 @@ use crate::consensus::genesis::Founding;
 use crate::consensus::roster::Roster;
 use crate::consensus::voters::Voters;
 
+/// The number of heights that [`RunState::has_worked_lately`] looks at.
+const RECENT_HEIGHTS: usize = 4;
+
 /// Everything that follows from the certified heights so far. It is equal at every node.
 ///
 /// Its encoding is a part of the [`Snapshot`] that voters sign. So a change of its fields needs a new version of the
@@ -169,6 +172,11 @@ impl RunState {
     /// Whether a member has worked in the last certified height. Before the first one, all have.
     pub fn was_present(&self, origin: Origin) -> bool {
         self.last().is_none_or(|last| last.was_present(origin))
+    }
+
+    /// Whether a member has worked in one of the last heights. A slow one skips some.
+    pub fn has_worked_lately(&self, origin: Origin) -> bool {
+        self.recent().take(RECENT_HEIGHTS).any(|outcome| outcome.was_present(origin))
     }
 
     /// Whether the records of a member do not count at a height.

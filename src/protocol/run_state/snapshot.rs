@@ -46,6 +46,12 @@ impl Snapshot {
         Some(Snapshot { state: state.clone(), heights })
     }
 
+    /// The snapshot of a finished run. No later height looks back, so it has no records.
+    pub fn of_end(state: &RunState) -> Snapshot {
+        let state = RunState { chains: [state.chain()].into(), ..state.clone() };
+        Snapshot { state, heights: Vec::new() }
+    }
+
     /// Checks what follows from no signature.
     ///
     /// # Errors

@@ -27,6 +27,7 @@ use serde::{Deserialize, Serialize};
 use crate::base::id::{NodeId, RunId};
 use crate::base::keys::Scheme;
 use crate::consensus::voters::VoteRule;
+use crate::data::balance::Balance;
 use crate::data::schema::Schema;
 use crate::model::objective::{ModelSpec, SCRIPT};
 use crate::run::continuation::{Continuation, Succession};
@@ -35,7 +36,7 @@ use crate::run::{guard, stopping};
 use crate::sparse::settings::Sparse;
 
 /// The version of protocol and manifest. `ARCHITECTURE.md` lists the version of each release.
-pub const PROTOCOL_VERSION: u16 = 24;
+pub const PROTOCOL_VERSION: u16 = 25;
 
 /// The version of release 0.1.0.
 pub const OLDEST_VERSION: u16 = 15;
@@ -54,6 +55,9 @@ pub const VERDICTS_VERSION: u16 = 22;
 
 /// The version of release 0.6.0.
 pub const DIRECT_VERSION: u16 = 23;
+
+/// The version of release 0.7.0.
+pub const RATINGS_VERSION: u16 = 24;
 
 /// Maximum length of a manifest's JSON, in bytes. With the most founders, it has about 300 kB. Parsing allocates a multiple of it.
 pub(crate) const JSON_LEN_MAX: usize = 1 << 19;
@@ -221,6 +225,9 @@ pub struct Manifest {
     /// The settings of SPSA. A run of that method without them has the subspace method's rules.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub spsa: Option<Spsa>,
+    /// With SPSA, how members balance their draws. Without it, they draw all rows equally often.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub balance: Option<Balance>,
 }
 
 pub(crate) fn is_default<T: Default + PartialEq>(value: &T) -> bool {
@@ -299,6 +306,7 @@ impl Manifest {
             sparse: None,
             black_box: None,
             spsa: None,
+            balance: None,
         }
     }
 

@@ -63,6 +63,16 @@ impl Manifest {
         self.spsa.is_some() && is_monna && self.subspace.overrides.rule.is_none()
     }
 
+    /// Whether the run waits, within bounds, for members that are slow or far away.
+    pub fn awaits_members(&self) -> bool {
+        self.spsa.is_some() && self.ruleset().awaited_members
+    }
+
+    /// Whether the voters sign the final model.
+    pub fn signs_result(&self) -> bool {
+        self.spsa.is_some() && self.ruleset().signed_results
+    }
+
     /// The width of the run's probes.
     pub fn probe_width(&self) -> Width {
         self.spsa.map_or(Width::USUAL, |spsa| spsa.width)
@@ -74,6 +84,11 @@ impl Manifest {
     }
 
     pub(super) fn check_spsa(&self) -> Result<(), ManifestError> {
+        require!(
+            self.balance.as_ref().is_none_or(|balance| self.spsa.is_some() && balance.is_valid()),
+            "balance",
+            "needs the method spsa, and shares from 0 to 1: leave it out"
+        );
         let Some(spsa) = self.spsa else { return Ok(()) };
         require!(
             self.method == MethodKind::Spsa && !self.is_black_box(),

@@ -17,6 +17,7 @@ const NAMING_MAX: usize = 64;
 impl<T: Trainer> Simulation<T> {
     pub(super) fn perform(&mut self, node: usize, outputs: Vec<Output>) {
         let mut to_name = None;
+        let mut has_result = false;
         for output in outputs {
             if let (Output::Record(entry), Some(saboteur)) =
                 (&output, &mut self.nodes[node].saboteur)
@@ -128,12 +129,16 @@ impl<T: Trainer> Simulation<T> {
                         let step = plan.map_or(0, |plan| plan.first_step + u64::from(plan.steps));
                         self.call_script(node, ScriptCall::Event(ScriptEvent::RunEnded(step)));
                     }
+                    has_result |=
+                        matches!(event, Event::Finished { .. }) && self.manifest.signs_result();
                     self.nodes[node].events.push((self.now, event));
                 }
             }
         }
         // The model can be named only after all changes were made.
-        if let Some(certified) = to_name {
+        if has_result {
+            self.name_result(node);
+        } else if let Some(certified) = to_name {
             self.name_model(node, certified);
         }
         let deadline = self.nodes[node].protocol.as_ref().and_then(Protocol::deadline);
@@ -176,7 +181,19 @@ impl<T: Trainer> Simulation<T> {
     /// Schedules the projected gradients of an assignment.
     fn measured(&mut self, node: usize, assignment: Assignment, grads: Vec<f64>) {
         let passes = passes(&assignment, &self.manifest);
+        self.fill_cache(node, &assignment);
         self.compute(node, passes, Input::Gradients { assignment, grads });
+    }
+
+    /// Lets a node compute the rows of an assignment that are not in its cache yet, if it has one.
+    fn fill_cache(&mut self, node: usize, assignment: &Assignment) {
+        let host = &mut self.nodes[node];
+        let Some((cache, rows)) = host.row_cache.as_mut().zip(assignment.spsa_rows) else { return };
+        let time = cache.fill((assignment.round, assignment.owner), rows);
+        let row_time = cache.row_time;
+        host.busy_until = host.busy_until.max(self.now) + time;
+        let (life, result) = (host.life, Input::UncachedRow(row_time));
+        self.agenda.push(host.busy_until, Happening::Measured { node, life, result });
     }
 
     /// Schedules a result for the time when the node's CPU has finished it.

@@ -39,6 +39,25 @@ impl<T: Trainer> Simulation<T> {
         }
     }
 
+    /// Lets a node that has finished sign the run's result.
+    pub(super) fn name_result(&mut self, node: usize) {
+        let Some(protocol) = &self.nodes[node].protocol else { return };
+        let certified = Height(protocol.certified());
+        let bytes = Snapshot::of_end(protocol.state()).encode();
+        let digest = model_digest(&bytes, &STATE_HASH);
+        match self.snapshots.get(&certified.0) {
+            Some(first) if *first != bytes => {
+                self.nodes[node].complaints.push("the snapshot of the end differs".into());
+            }
+            Some(_) => {}
+            None => {
+                self.trainer.keep(certified, node, &[]);
+                self.snapshots.insert(certified.0, bytes);
+            }
+        }
+        self.handle(node, Input::Result(digest));
+    }
+
     /// Restarts a node with another node's model, as the daemon does.
     pub(super) fn skip(&mut self, node: usize, skip: Skip) {
         let Skip { from, certified, model, handovers } = skip;

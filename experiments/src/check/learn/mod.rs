@@ -6,6 +6,7 @@
 
 mod case;
 mod evening;
+mod machines;
 mod reference;
 mod rivals;
 mod site;
@@ -55,6 +56,7 @@ pub struct LearnArgs {
     #[arg(long, group = "kind", conflicts_with_all = ["sockets", "no_guard", "flags"])]
     evenings: bool,
     /// Simulate 2 to 8 sites with rows of their own, which differ in size, classes, columns and ranges. The reference has all their rows.
+    /// With `-- --method spsa`, their speeds, distances and caches differ, too, and each site's share and own score are checked.
     #[arg(long, group = "kind", conflicts_with_all = ["sockets", "no_guard"])]
     sites: bool,
     /// With --sites: also train with this method.
@@ -63,6 +65,9 @@ pub struct LearnArgs {
     /// With --sites: one of four or more sites lies in this way. The reference still has its rows.
     #[arg(long, requires = "sites", value_name = "KIND")]
     liar: Option<rumormill::fault::FaultKind>,
+    /// With --sites and SPSA: follow the rules of release 0.7.0, to see what the later ones bring.
+    #[arg(long, requires = "sites")]
+    released_rules: bool,
     #[command(flatten)]
     variation: VariationArgs,
     /// CSV file for all runs.

@@ -18,9 +18,16 @@ const BETA_2: f64 = 0.99;
 /// Number of checkpoints among which validation rows choose.
 const CHECKPOINTS: u64 = 32;
 
-/// Accuracy or R² on the held-out rows. If the run has validation rows, as many rows choose the learning rate and the checkpoint
-/// here. Otherwise, the training loss chooses the learning rate.
+/// Accuracy or R² of the reference on the held-out rows.
 pub(super) fn score(run: &Prepared, gradient: Gradient, gradients: u64) -> Result<f64> {
+    let params = train(run, gradient, gradients)?;
+    let model = TableModel::new(&run.spec, run.dataset.clone())?;
+    Ok(model.evaluate(&params, Split::Test, &mut Scratch::default()).accuracy)
+}
+
+/// The reference's parameters. If the run has validation rows, as many rows choose the learning rate and the checkpoint
+/// here. Otherwise, the training loss chooses the learning rate.
+pub(super) fn train(run: &Prepared, gradient: Gradient, gradients: u64) -> Result<Vec<f32>> {
     let model = TableModel::new(&run.spec, run.dataset.clone())?;
     let mut rng = KeyedRng::from_seed("rumormill v20 reference", run.manifest.seed, 0);
     let rows = rng.permutation(run.task.population as u32);
@@ -59,7 +66,7 @@ pub(super) fn score(run: &Prepared, gradient: Gradient, gradients: u64) -> Resul
             }
         }
     }
-    Ok(model.evaluate(&best.1, Split::Test, &mut scratch).accuracy)
+    Ok(best.1)
 }
 
 /// What probes along random directions of signs find of a gradient, if their differences are exact.

@@ -15,6 +15,7 @@ use rumormill::model::cross_validation::train_alone;
 use rumormill::model::objective::{Objective, Scratch, Split, TableModel};
 use rumormill::model::params::State;
 use rumormill::run::failure::is_worse_than_alone;
+use rumormill::run::manifest::{MethodKind, RATINGS_VERSION};
 use rumormill::sparse::judge::COMPARED_MIN;
 use rumormill::subspace::projected_gradient::Gradient;
 use rumormill_node::config::gradient::GradientChoice;
@@ -24,6 +25,7 @@ use rumormill_node::config::prepared::Prepared;
 use rumormill_simulator::network::founders;
 
 use super::case::{LIMIT_S, run_args};
+use super::machines::{self, Fared};
 use super::rivals::Rival;
 use super::site::Site;
 use super::table::Table;
@@ -32,10 +34,13 @@ use crate::scenario::file::{FaultKeys, Gradients, Latency, LinkKeys, Scenario};
 use crate::scenario::plan::{Plan, Workload};
 use crate::scenario::records;
 
-pub(super) const HEADER: &str = "seed,model,classes,rows,quirks,left_out,rollbacks,gradients,warned,score,reference,rival,points_below";
+pub(super) const HEADER: &str = "seed,model,classes,rows,quirks,left_out,rollbacks,gradients,warned,score,reference,rival,points_below,least_share,own_points_below";
 
 /// Number of fresh rows, of all sites together.
 const FRESH_ROWS: usize = 2000;
+
+/// Number of fresh rows on which each site's own score is measured.
+const OWN_FRESH_ROWS: usize = 500;
 
 /// The sites of a seed, with the run that they make.
 struct Sites {
@@ -44,6 +49,8 @@ struct Sites {
     run: Prepared,
     /// Each site's rows, as its node reads them.
     own: Vec<Arc<Dataset>>,
+    /// The same with many fresh rows of that site as held-out rows.
+    judged: Vec<Arc<Dataset>>,
     /// The training rows of all, and the fresh rows.
     pooled: Arc<Dataset>,
 }
@@ -55,6 +62,8 @@ struct Ended {
     rollbacks: u32,
     /// The sites that were left out in a quarter of their rounds.
     left_out: usize,
+    /// The honest sites, each with its probes that have counted.
+    probes: Vec<(usize, u64)>,
 }
 
 /// Trains the sites of a seed together, and in one place.
@@ -63,14 +72,21 @@ pub(super) fn row(seed: u64, args: &LearnArgs) -> Result<Row> {
     if let Some(sparse) = &mut sites.run.manifest.sparse {
         sparse.fit = args.variation.fit(sparse.fit);
     }
-    let Ended { model, gradients, rollbacks, left_out } = sites.simulate(args.liar)?;
+    if args.released_rules {
+        sites.run.manifest.version = RATINGS_VERSION;
+        sites.run.manifest.balance = None;
+    }
+    let Ended { model, gradients, rollbacks, left_out, probes } = sites.simulate(args.liar)?;
     let Sites { run, own, pooled, .. } = &sites;
     let score = TableModel::new(&run.spec, Arc::clone(pooled))?
         .quality(&model, Split::Test, &mut Scratch::default())
         .accuracy;
     let mut in_one_place = Prepared { dataset: Arc::clone(pooled), ..run.clone() };
     in_one_place.task.population = pooled.train.rows();
-    let reference = reference::score(&in_one_place, Gradient::Backprop, gradients)?;
+    let trained = reference::train(&in_one_place, Gradient::Backprop, gradients)?;
+    let reference = sites.score(&trained, pooled)?;
+    let fared = sites.fared(&probes, &model, &trained)?;
+    let is_spsa = run.manifest.spsa.is_some();
     let rival = args.rival.map(|rival: Rival| rival.score(run, own, pooled)).transpose()?;
     let below = if score.is_nan() { f64::INFINITY } else { 100.0 * (reference - score) };
     // Models of each site alone take long, and matter only for a run that has ended badly.
@@ -94,13 +110,15 @@ pub(super) fn row(seed: u64, args: &LearnArgs) -> Result<Row> {
             "{score:.4},{reference:.4},{},{below:.2}",
             rival.map_or(String::new(), |score| format!("{score:.4}"))
         ),
+        if is_spsa { format!("{:.2}", machines::least_share(&fared)) } else { String::new() },
+        format!("{:.2}", fared.iter().map(|site| site.points_below).fold(f64::MIN, f64::max)),
     ];
     let rival_below = rival.map(|rival| 100.0 * (reference - rival));
     Ok(Row {
         line: cells.join(","),
         below,
         is_bounded: true,
-        faults: Vec::new(),
+        faults: if is_spsa { machines::faults(&fared) } else { Vec::new() },
         is_told: warned == Some(true),
         rival_below,
     })
@@ -150,11 +168,17 @@ impl Sites {
             .iter()
             .map(|file| Ok(Arc::new(file.load_own(schema, &look)?)))
             .collect::<Result<Vec<_>>>()?;
-        let judged = DataSource { test: Some(fresh.data.into()), ..files[0].clone() }
-            .load_own(schema, &look)?;
-        let pooled =
-            Arc::new(Dataset { train: pooled(&own)?, logit_offsets: Vec::new(), ..judged });
-        Ok(Sites { seed, sites, run, own, pooled })
+        let with_fresh = |file: &DataSource, fresh: DataSource| {
+            DataSource { test: Some(fresh.data.into()), ..file.clone() }.load_own(schema, &look)
+        };
+        let all = with_fresh(&files[0], fresh)?;
+        let mut judged = Vec::new();
+        for (site, file) in sites.iter().zip(&files) {
+            let text = Site::fresh_file(std::slice::from_ref(site), &table, OWN_FRESH_ROWS, rng);
+            judged.push(Arc::new(with_fresh(file, source("own.csv".into(), text)?)?));
+        }
+        let pooled = Arc::new(Dataset { train: pooled(&own)?, logit_offsets: Vec::new(), ..all });
+        Ok(Sites { seed, sites, run, own, judged, pooled })
     }
 
     /// Trains on links like those between homes.
@@ -168,6 +192,9 @@ impl Sites {
         };
         (scenario.compute.pass_ms, scenario.compute.spread) = (log_uniform(rng, 0.1, 1.0), 3.0);
         (scenario.run.gradient, scenario.run.exchanges_per_round) = (Gradients::Backprop, 2.0);
+        if run.manifest.spsa.is_some() {
+            scenario.run.method = MethodKind::Spsa;
+        }
         let liar = liar.filter(|_| self.own.len() >= COMPARED_MIN);
         scenario.fault.extend(liar.map(|kind| FaultKeys {
             nodes: Vec::new(),
@@ -186,14 +213,25 @@ impl Sites {
                 own.train.rows(),
             );
         }
+        if run.manifest.spsa.is_some() {
+            let rows = Vec::from_iter(self.own.iter().map(|own| own.train.rows()));
+            machines::draw(&mut network, &rows, rng);
+        }
         (network.passes_frames, network.keeps_logs) = (true, false);
         network.run(Time::from_secs_f64(LIMIT_S));
         let mut gradients = 0;
+        let mut probes = Vec::new();
         for (index, node) in network.nodes.iter().enumerate() {
             let protocol = node.protocol.as_ref().context("a node is down")?;
             ensure!(protocol.is_finished(), "node {index} is not through: {}", protocol.missing());
             ensure!(network.trainer.state(index) == network.trainer.state(0), "the models differ");
-            gradients += protocol.stats().backward;
+            let stats = protocol.stats();
+            // The reference has an exact gradient for each record of SPSA.
+            let records = run.manifest.spsa.map(|_| protocol.training().round().0);
+            gradients += records.unwrap_or(stats.backward);
+            if plan.lies[index].is_none() {
+                probes.push((index, stats.slots.saturating_sub(stats.dropped)));
+            }
         }
         let state = network.nodes[0].protocol.as_ref().context("a node is down")?.state();
         let attendances = state.roster().ids().map(|(origin, _)| state.attendance_of(origin));
@@ -202,7 +240,31 @@ impl Sites {
             gradients,
             rollbacks: state.guard().map_or(0, |guard| guard.rollbacks()),
             left_out: attendances.filter(|own| 4 * own.flagged > own.judged).count(),
+            probes,
         })
+    }
+
+    /// Accuracy or R² of these parameters on the held-out rows of a dataset.
+    fn score(&self, params: &[f32], rows: &Arc<Dataset>) -> Result<f64> {
+        let model = TableModel::new(&self.run.spec, Arc::clone(rows))?;
+        Ok(model.evaluate(params, Split::Test, &mut Scratch::default()).accuracy)
+    }
+
+    /// How the sites with these counted `probes` have fared with the common `model`.
+    fn fared(
+        &self,
+        probes: &[(usize, u64)],
+        model: &State,
+        reference: &[f32],
+    ) -> Result<Vec<Fared>> {
+        let common = model.to_vec();
+        let of_site = |&(site, probes): &(usize, u64)| {
+            let rows = &self.judged[site];
+            let points_below =
+                100.0 * (self.score(reference, rows)? - self.score(&common, rows)?);
+            Ok(Fared { site, probes, points_below })
+        };
+        probes.iter().map(of_site).collect()
     }
 
     /// Whether a site is told at the end that it would do better alone.

@@ -46,6 +46,10 @@ impl Goal for Classes {
         sums.add(loss, is_right);
     }
 
+    fn labels(&self) -> Option<&[u16]> {
+        Some(&self.train)
+    }
+
     fn with_flipped_labels(&self) -> Arc<dyn Goal> {
         let train = self.train.iter().map(|label| self.count - 1 - label).collect();
         Arc::new(Classes { train, ..self.clone() })

@@ -1,6 +1,8 @@
 //! A frozen language model that all nodes of a process share. Each row passes through it once.
 
+use std::collections::BTreeSet;
 use std::sync::{Mutex, PoisonError};
+use std::time::Duration;
 
 use rumormill_base::progress;
 use rumormill_model::objective::{LinearHead, Objective, Scratch, Split, Standardization};
@@ -25,11 +27,19 @@ pub(super) struct Frozen {
     tokens: Vec<u32>,
     /// The nodes of a process take turns, so that none computes a row that another one is computing.
     scratch: Mutex<Scratch>,
+    work: Mutex<Work>,
+}
+
+/// The rows that have passed through the model, and the time that they have taken.
+#[derive(Clone, Copy, Default)]
+struct Work {
+    rows: usize,
+    time: Duration,
 }
 
 impl Frozen {
     pub(super) fn new(model: LanguageModel, state: State, tokens: Vec<u32>) -> Frozen {
-        Frozen { model, state, tokens, scratch: Mutex::default() }
+        Frozen { model, state, tokens, scratch: Mutex::default(), work: Mutex::default() }
     }
 
     pub(super) fn model(&self) -> &LanguageModel {
@@ -39,13 +49,29 @@ impl Frozen {
     /// For each of these rows, a classifier's last hidden state, or the [`Prediction`] of each token.
     pub(super) fn results(&self, split: Split, rows: &[u32]) -> Vec<Box<[f32]>> {
         let of_turn = |rows: &[u32]| {
-            self.model.kept_results(split, rows).unwrap_or_else(|| {
-                // A poisoned lock breaks no invariant.
-                let mut scratch = self.scratch.lock().unwrap_or_else(PoisonError::into_inner);
-                self.model.results(&self.state, &self.tokens, split, rows, &mut scratch)
-            })
+            self.model.kept_results(split, rows).unwrap_or_else(|| self.compute(split, rows))
         };
         rows.chunks(TURN_ROWS).flat_map(of_turn).collect()
+    }
+
+    /// The results of rows of which some are not kept yet.
+    #[expect(clippy::disallowed_types, reason = "the time sets a run's pace, and no result")]
+    fn compute(&self, split: Split, rows: &[u32]) -> Vec<Box<[f32]>> {
+        // A poisoned lock breaks no invariant.
+        let mut scratch = self.scratch.lock().unwrap_or_else(PoisonError::into_inner);
+        let is_new = |row: &&u32| self.model.kept_results(split, &[**row]).is_none();
+        let new_rows = BTreeSet::from_iter(rows.iter().filter(is_new)).len();
+        let began = std::time::Instant::now();
+        let results = self.model.results(&self.state, &self.tokens, split, rows, &mut scratch);
+        let mut work = self.work.lock().unwrap_or_else(PoisonError::into_inner);
+        *work = Work { rows: work.rows + new_rows, time: work.time + began.elapsed() };
+        results
+    }
+
+    /// The mean time of a row that was not kept. `None` before the first one.
+    pub(super) fn row_time(&self) -> Option<Duration> {
+        let Work { rows, time } = *self.work.lock().unwrap_or_else(PoisonError::into_inner);
+        (rows > 0).then(|| time.div_f64(rows as f64))
     }
 
     /// The head for a sample of the training rows. `None` if a hidden state is not finite.

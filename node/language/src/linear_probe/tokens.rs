@@ -56,6 +56,10 @@ impl Goal for NextTokens {
         }
     }
 
+    fn labels(&self) -> Option<&[u16]> {
+        None
+    }
+
     /// Text has no labels.
     fn with_flipped_labels(&self) -> Arc<dyn Goal> {
         Arc::new(*self)

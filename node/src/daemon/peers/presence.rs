@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
 
-use rumormill::base::id::NodeId;
+use rumormill::base::id::{NodeId, Origin};
 use rumormill::protocol::Protocol;
 use rumormill::protocol::message::{Request, Response};
 use tracing::{info, warn};
@@ -35,7 +35,7 @@ pub(crate) struct Attendance {
     process: u64,
     /// Whether the user was told of another machine with this node's key.
     has_warned: bool,
-    /// The members that were there at the end of a run of scripts, so that they have its model.
+    /// The members that were there at the end of the run.
     at_end: BTreeSet<NodeId>,
 }
 
@@ -66,30 +66,40 @@ impl Processes {
 }
 
 impl Attendance {
-    /// Notes who is there while a run of scripts is at its end.
+    /// Notes who is there while a run is at its end.
     pub(crate) fn note_end<'a>(
         &mut self,
         protocol: &Protocol,
         neighbors: impl Iterator<Item = &'a NodeId>,
     ) {
         let state = protocol.state();
-        if !protocol.manifest().has_scripts()
-            || !(protocol.is_finished() || state.stage().is_paused())
-        {
+        let has_scripts = protocol.manifest().has_scripts();
+        if !(protocol.is_finished() || has_scripts && state.stage().is_paused()) {
             return self.at_end.clear();
         }
-        let present = state.roster().ids().filter(|(origin, _)| state.was_present(*origin));
+        // Of a member that is no neighbor, only its last records tell.
+        let has_worked = |origin: Origin| match has_scripts {
+            true => state.was_present(origin),
+            false => state.has_worked_lately(origin),
+        };
+        let present = state.roster().ids().filter(|(origin, _)| has_worked(*origin));
         self.at_end.extend(present.map(|(_, id)| *id).chain([protocol.id()]));
         self.at_end.extend(neighbors);
     }
 
-    /// The members that were away at that end. Before it, there are none.
-    pub(crate) fn lacking<'a>(
-        &'a self,
-        protocol: &'a Protocol,
-    ) -> impl Iterator<Item = &'a NodeId> {
-        let members = protocol.state().roster().ids().map(|(_, id)| id);
-        members.filter(|id| !self.at_end.is_empty() && !self.at_end.contains(id))
+    /// The members that were away at that end, or have not reached it. Before it, there are none.
+    pub(crate) fn lacking(&self, protocol: &Protocol) -> Vec<NodeId> {
+        if self.at_end.is_empty() {
+            return Vec::new();
+        }
+        let mut behind = BTreeSet::<&NodeId>::new();
+        if !protocol.manifest().has_scripts() {
+            let neighbors = protocol.neighbors();
+            let late = neighbors.greeted().filter(|(_, theirs)| *theirs < protocol.certified());
+            behind.extend(late.map(|(member, _)| member).chain(neighbors.cut_off()));
+        }
+        let members = protocol.state().roster().ids().map(|(_, id)| *id);
+        members.filter(|id| behind.contains(id) || !self.at_end.contains(id)).collect()
     }
 
     pub(crate) fn new(process: u64) -> Attendance {

@@ -432,6 +432,7 @@ impl Peers {
         Some((peer, bytes, token))
     }
 
+    /// Sends an answer, and returns its length.
     pub(crate) fn answer(
         &mut self,
         protocol: &Protocol,
@@ -439,15 +440,22 @@ impl Peers {
         peer: PeerId,
         token: ResponseToken,
         response: Response,
-    ) {
+    ) -> usize {
         let answer = response.encode();
+        let len = answer.len();
         if let Some(node) = node_of(peer) {
             let is_member = self.is_known(protocol, &node);
-            self.budget.spend(node, is_member, answer.len(), Instant::now());
+            self.budget.spend(node, is_member, len, Instant::now());
         }
         if let Err(error) = network.respond(token, answer) {
             debug!(%peer, %error, "an answer was not sent");
         }
+        len
+    }
+
+    /// Whether this node would be a neighbor of any other that it could reach.
+    pub(crate) fn seeks_more(&self) -> bool {
+        matches!(self.neighbors, Peering::Found { target, .. } if self.links.len() < target)
     }
 }
 

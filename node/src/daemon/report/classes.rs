@@ -1,6 +1,6 @@
 //! How well a model tells each class from the others, for the page, `eval` and `predict`.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use rumormill::data::cells::canonical;
 use rumormill::model::objective::Confusion;
@@ -25,6 +25,13 @@ struct ClassLine {
     precision: f64,
     /// The part of its rows that are found.
     recall: f64,
+}
+
+/// The classes with these `names` that have rows, and that the model has predicted for no row.
+pub(crate) fn never_predicted(names: &[String], counts: &Confusion) -> Vec<String> {
+    let predicted = BTreeSet::from_iter(counts.cells().map(|(_, predicted, _)| predicted));
+    let present = BTreeSet::from_iter(counts.cells().map(|(class, ..)| class));
+    present.difference(&predicted).filter_map(|class| names.get(*class).cloned()).collect()
 }
 
 impl ClassReport {

@@ -5,6 +5,7 @@ use std::time::{Duration, Instant};
 use rumormill::data::listed;
 use rumormill::protocol::{Event, Protocol};
 use rumormill::run::script_loss::ROLLBACKS_MAX;
+use rumormill::spsa::keeping_up::Lateness;
 use tracing::{debug, error, info, warn};
 
 use crate::config::amount::Bytes;
@@ -120,6 +121,7 @@ impl Reports {
                  mostly wait, and the run is too short for that; train for longer, or with fewer parameters, or alone",
                 plan.period()
             )),
+            Event::TooLate(lateness) => warn!("{}", too_late(*lateness)),
             Event::SameMinibatches(member) => self.tell_once(&format!(
                 "{} trains on the same minibatches as this member, so it adds little; give the DataLoader `shuffle=True`, or draw \
                  minibatches with a seed of their own. Keep the seed that splits off validation rows the same at all members",
@@ -159,6 +161,21 @@ impl Reports {
             false => info!("{text}"),
         }
     }
+}
+
+/// Why this member's probes do not count, and what follows.
+fn too_late(lateness: Lateness) -> String {
+    let cause = match lateness {
+        Lateness::Machine { record_s, round_s } => format!(
+            "this machine needs {record_s:.2} s for a record, and the others finish a round every \
+             {round_s:.2} s"
+        ),
+        Lateness::Link => "its link is too slow or too long for rounds that are this short".into(),
+    };
+    format!(
+        "this member's probes come too late to count: {cause}. It now only follows the run, and \
+         tries again from time to time. A lower --gradient-rate on the other nodes slows the run down"
+    )
 }
 
 /// Minimum time between two messages about catching up.

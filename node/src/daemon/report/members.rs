@@ -5,6 +5,8 @@ use std::path::Path;
 use rumormill::base::id::Origin;
 use rumormill::consensus::voters::{EARLY_VOTERS, quorum};
 use rumormill::protocol::{Protocol, RunState};
+use rumormill::run::manifest::DataMode;
+use rumormill::sparse::finding::Finding;
 use serde::{Deserialize, Serialize};
 
 use crate::console::span;
@@ -13,6 +15,9 @@ use crate::storage::identity::name_of;
 
 /// The file of a data directory that has the [`MemberLine`]s of the last checkpoint.
 pub(crate) const FILE_NAME: &str = "members.json";
+
+/// A member's rows hardly count if another one has more than this multiple of its steps.
+const HARDLY: u64 = 4;
 
 /// What a member has given. Runs before protocol 21 know only its names.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
@@ -113,6 +118,39 @@ pub(crate) fn contributions(protocol: &Protocol, names: &Names) -> Vec<Contribut
     members.collect()
 }
 
+/// With SPSA on private rows, the members whose rows have hardly shaped the model. Those that the
+/// defense leaves out are named for that reason.
+pub(crate) fn hardly_counted(protocol: &Protocol, names: &Names) -> Vec<Contribution> {
+    let manifest = protocol.manifest();
+    if manifest.spsa.is_none() || manifest.data_mode != DataMode::Private {
+        return Vec::new();
+    }
+    let all = contributions(protocol, names);
+    let most = all.iter().filter_map(|member| member.steps).max().unwrap_or(0);
+    let state = protocol.state();
+    let is_left_out = |origin| state.attendance_of(origin).named().is_some_and(Finding::leaves_out);
+    let has_few = |member: &Contribution| member.steps.is_some_and(|steps| HARDLY * steps < most);
+    let members = state.roster().ids().zip(all).filter(|((origin, _), _)| !is_left_out(*origin));
+    members.map(|(_, member)| member).filter(has_few).collect()
+}
+
+impl Contribution {
+    /// What people call the member.
+    pub(crate) fn label(&self) -> String {
+        self.name.clone().unwrap_or_else(|| crate::storage::identity::ending(&self.node))
+    }
+
+    /// The warning about a member whose rows have hardly counted. People know it as `who`.
+    pub(crate) fn hardly_counted(&self, who: &str) -> String {
+        format!(
+            "the rows of {who} have hardly counted, with {:.1} % of all steps, so the model may do \
+             badly on rows like them. That member was away, came late, or has a far slower machine \
+             or link; a lower --gradient-rate on the other nodes lets it keep up",
+            100.0 * self.share.unwrap_or(0.0)
+        )
+    }
+}
+
 /// The contributions as an export has them. `None` if no steps are known.
 pub(crate) fn exported(all: &[Contribution]) -> Option<String> {
     serde_json::to_string(all).ok().filter(|_| all.iter().any(|own| own.steps.is_some()))
@@ -152,8 +190,8 @@ pub(crate) fn table(members: &[MemberLine]) -> String {
     let width = members.iter().map(|line| line.left_out().len()).fold("left out".len(), usize::max);
     let mut text = format!("{:>10} {:>7}  {:width$}  member\n", "steps", "share", "left out");
     for line in members {
-        let ([steps, share], Contribution { node, name, .. }) = (line.cells(), &line.own);
-        let name = name.clone().unwrap_or_else(|| crate::storage::identity::ending(node));
+        let [steps, share] = line.cells();
+        let name = line.own.label();
         text += &format!(
             "{steps:>10} {share:>7}  {:width$}  {name}{}\n",
             line.left_out(),

@@ -50,6 +50,8 @@ pub struct ProgressUpdate {
 pub(crate) struct Reports {
     /// Loss and accuracy so far, if the node measures them.
     pub(crate) history: Option<History>,
+    /// The names of the model's classes, if it has any.
+    pub(crate) class_names: Vec<String>,
     pub(crate) speed: Speed,
     /// Follows the defense, if the run allows injected faults.
     pub(crate) observer: Observer,
@@ -93,12 +95,14 @@ impl Reports {
     pub(crate) fn new(
         progress: watch::Sender<ProgressUpdate>,
         history: Option<History>,
+        class_names: Vec<String>,
         gradient_s: Option<f64>,
         directory: Option<&Path>,
         wait: Option<watch::Receiver<Option<ShownWait>>>,
     ) -> Reports {
         Reports {
             history,
+            class_names,
             speed: Speed::new(gradient_s),
             convicted: BTreeSet::new(),
             told: Told::default(),

@@ -1,5 +1,6 @@
 //! A node's last line, as `--json` prints it.
 
+use rumormill::data::{excerpt, listed};
 use rumormill::fault::Fault;
 use rumormill::protocol::{EdgeCount, Protocol};
 use rumormill::run::failure::Failure;
@@ -40,6 +41,12 @@ pub struct NodeSummary {
     /// What each member has given. `local` leaves it out.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub members: Vec<Contribution>,
+    /// With SPSA on private rows: the members that have so few steps that their rows hardly count.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub hardly_counted: Vec<Contribution>,
+    /// The classes of held-out rows that the final model predicts for none of these rows.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub never_predicted: Vec<String>,
     /// Final audit score of every node.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub audit_scores: Vec<Option<f64>>,
@@ -113,6 +120,22 @@ pub struct NodeSummary {
     pub running_s: f64,
     /// Per neighbor: how often the clock fired, and exchanges completed.
     pub edges: Vec<EdgeEnd>,
+}
+
+impl NodeSummary {
+    /// The warning about classes that the model never predicts, if there are any.
+    pub(crate) fn of_classes(&self) -> Option<String> {
+        let quoted = self.never_predicted.iter().map(|class| format!("{:?}", excerpt(class)));
+        let noun = if self.never_predicted.len() == 1 { "class" } else { "classes" };
+        (!self.never_predicted.is_empty()).then(|| {
+            format!(
+                "the model never predicts the {noun} {} on the held-out rows, although some belong \
+                 there; more such rows or a longer run may help, and `rumormill predict` has each \
+                 class's probability",
+                listed(quoted)
+            )
+        })
+    }
 }
 
 /// Passes of minibatches through the model.

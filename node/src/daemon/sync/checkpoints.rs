@@ -1,16 +1,18 @@
 //! The checkpoints that the node writes: its own, and those that voters sign for late nodes.
 
+use std::path::Path;
 use std::time::{Duration, Instant};
 
 use rumormill::base::id::{Height, Round};
 use rumormill::consensus::block::{CertifiedBlock, MODEL_EVERY, model_digest};
-use rumormill::protocol::Protocol;
+use rumormill::model::params::State;
 use rumormill::protocol::message::Part;
+use rumormill::protocol::{Protocol, Snapshot};
 use tracing::warn;
 
 use crate::daemon::compute::trainer::Trainer;
 use crate::daemon::sync::download;
-use crate::daemon::sync::state::{Checkpoints, DiskResult, NamedModel, StateSync};
+use crate::daemon::sync::state::{Checkpoints, DiskResult, Named, StateSync};
 use crate::storage::checkpoint::CheckpointId;
 use crate::storage::disk::Disk;
 
@@ -75,7 +77,7 @@ impl StateSync {
     /// to keep it for late nodes.
     pub(crate) fn name_model_if_due(&mut self, protocol: &Protocol, disk: &mut Disk<DiskResult>) {
         let certified = protocol.certified() / MODEL_EVERY * MODEL_EVERY;
-        if certified <= self.named_then || self.checkpoints.is_none() {
+        if certified <= self.named_then || self.checkpoints.is_none() || self.has_named_result {
             return;
         }
         self.named_then = certified;
@@ -92,6 +94,10 @@ impl StateSync {
         certified: Height,
         heights: Vec<CertifiedBlock>,
     ) {
+        // The result has taken its place.
+        if self.has_named_result {
+            return;
+        }
         let round = certified.0 * u64::from(protocol.manifest().rounds_per_height);
         let Some(snapshot) =
             protocol.deciding().chain.snapshot(protocol.rules(), certified, heights)
@@ -110,14 +116,47 @@ impl StateSync {
             let snapshot = snapshot.encode();
             let digest = model_digest(&snapshot, &state.hash());
             // If the channel is full, the loop is far behind. Then the model is not signed.
-            let _ = named.try_send(NamedModel { certified, chain, digest });
-            let path = |part| download::path_of(&directory, certified, part);
-            let written = crate::storage::file::write_atomically(&path(Part::Snapshot), &snapshot)
-                .and_then(|()| crate::storage::checkpoint::write(&path(Part::Model), &id, state));
+            let _ = named.try_send(Named::Checkpoint { certified, chain, digest });
+            let written = write_served(&directory, &id, &snapshot, state);
             match written {
                 Ok(()) => download::forget_served(&directory, certified, &fetched),
                 Err(error) => warn!("the model for late nodes was not written: {error:#}"),
             }
         });
     }
+
+    /// At the end of a run whose voters sign its result, keeps the final model for members that are
+    /// behind. Its digest follows once they can fetch it.
+    pub(crate) fn name_result_if_due(&mut self, protocol: &Protocol, trainer: &Trainer) {
+        if self.has_named_result || !protocol.is_finished() || !protocol.manifest().signs_result() {
+            return;
+        }
+        self.has_named_result = true;
+        let height = protocol.certified();
+        let round = height * u64::from(protocol.manifest().rounds_per_height);
+        let id = CheckpointId { run: protocol.rules().id, height, round, chain: protocol.digest() };
+        let snapshot = Snapshot::of_end(protocol.state()).encode();
+        let directory = self.checkpoints.as_ref().map(|kept| kept.directory.clone());
+        let named = self.named.clone();
+        trainer.show(Vec::new(), move |state| {
+            let written =
+                directory.map(|directory| write_served(&directory, &id, &snapshot, state));
+            if let Some(Err(error)) = written {
+                warn!("the model for late nodes was not written: {error:#}");
+            }
+            let _ = named.try_send(Named::Result(model_digest(&snapshot, &state.hash())));
+        });
+    }
+}
+
+/// Writes a model and its snapshot where other nodes fetch them.
+fn write_served(
+    directory: &Path,
+    id: &CheckpointId,
+    snapshot: &[u8],
+    state: &State,
+) -> anyhow::Result<()> {
+    let path = |part| download::path_of(directory, Height(id.height), part);
+    crate::storage::file::write_atomically(&path(Part::Snapshot), snapshot)?;
+    crate::storage::checkpoint::write(&path(Part::Model), id, state)
 }

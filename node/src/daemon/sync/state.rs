@@ -14,6 +14,7 @@ use rumormill::run::manifest::Manifest;
 use tokio::sync::mpsc;
 
 use crate::daemon::sync::download::{self, Fetch, FetchError, VerifiedCheckpoint};
+use crate::daemon::sync::serving::Serving;
 use crate::net::ResponseToken;
 use crate::project::Project;
 
@@ -49,11 +50,12 @@ pub(crate) enum DiskResult {
     Loaded { id: BlobId, blob: Option<Blob> },
 }
 
-/// The digest of a model after certified heights. Voters sign it.
-pub(crate) struct NamedModel {
-    pub(crate) certified: Height,
-    pub(crate) chain: ChainDigest,
-    pub(crate) digest: ModelDigest,
+/// The digest of a model. Voters sign it.
+pub(crate) enum Named {
+    /// That of a checkpoint after certified heights.
+    Checkpoint { certified: Height, chain: ChainDigest, digest: ModelDigest },
+    /// That of the run's result.
+    Result(ModelDigest),
 }
 
 /// Maximum number of digests that wait for the loop. If there are more, the newest one is dropped and not signed.
@@ -75,16 +77,19 @@ pub(crate) struct StateSync {
     pub(super) following: Option<(Manifest, Fetch)>,
     pub(crate) next: Option<Arc<Next>>,
     /// Digests of models after certified heights, from the trainer.
-    pub(crate) digests: mpsc::Receiver<NamedModel>,
-    pub(super) named: mpsc::Sender<NamedModel>,
+    pub(crate) digests: mpsc::Receiver<Named>,
+    pub(super) named: mpsc::Sender<Named>,
     /// Certified heights of the last model that was due for a signature.
     pub(super) named_then: u64,
+    /// Whether the run's result was due for a signature.
+    pub(super) has_named_result: bool,
     pub(super) retain_heights: u64,
     /// See [`Emulation::history_readers`](crate::config::emulation::Emulation::history_readers).
     pub(crate) history_readers: Option<Vec<NodeId>>,
     /// Heights certified when the log was last checked for old entries.
     pub(super) compacted_then: u64,
     pub(super) downloads: download::Downloads,
+    pub(crate) serving: Serving,
     /// The project that friends may fetch.
     pub(super) project: Option<Arc<Project>>,
 }
@@ -110,10 +115,12 @@ impl StateSync {
             digests,
             named,
             named_then: 0,
+            has_named_result: false,
             retain_heights,
             history_readers: None,
             compacted_then: 0,
             downloads: Default::default(),
+            serving: Serving::default(),
             project,
         }
     }

@@ -1,11 +1,14 @@
 //! Results: the table for people and the JSON object for programs.
 
+use std::collections::BTreeSet;
+
 use rumormill::fault::{Fault, FaultKind};
 use rumormill::run::failure::Failure;
 use rumormill_topology::Topology;
 use serde::Serialize;
 
 use crate::daemon::report::measure::Measure;
+use crate::daemon::report::members::Contribution;
 use crate::daemon::report::summary::{NodeSummary, Passes, RunLength, SparsePace};
 use crate::jobs::local::args::LocalArgs;
 use crate::jobs::local::verdict::Verdict;
@@ -355,7 +358,22 @@ impl Summary {
                 self.per_node.iter().find(|node| node.peer_id == finding.node && !node.faulty)?;
             Some(format!("node {}: {}", self.name(node.index), finding.text))
         });
-        diverged.into_iter().chain(rose).chain(slow).chain(findings).collect()
+        let of_the_run = diverged.into_iter().chain(rose).chain(slow);
+        of_the_run.chain(findings).chain(self.of_rows_and_classes()).collect()
+    }
+
+    /// The warnings about honest nodes whose rows have hardly counted, and about classes that the model never predicts.
+    fn of_rows_and_classes(&self) -> Vec<String> {
+        let honest = || self.per_node.iter().filter(|node| !node.faulty);
+        let members = honest().next().map_or(&[][..], |node| &node.hardly_counted);
+        let of_member = |member: &Contribution| {
+            let node = honest().find(|node| node.peer_id == member.node)?;
+            Some(member.hardly_counted(&format!("node {}", self.name(node.index))))
+        };
+        let mut warnings = Vec::from_iter(members.iter().filter_map(of_member));
+        // With own rows, each node has other held-out rows.
+        warnings.extend(BTreeSet::from_iter(honest().filter_map(NodeSummary::of_classes)));
+        warnings
     }
 
     /// The warning about edges that reached too little of their planned rate, if there are any.

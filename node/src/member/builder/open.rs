@@ -6,6 +6,7 @@ use std::time::Duration;
 use anyhow::{Context, Result};
 use rumormill::base::id::NodeId;
 use rumormill::base::time::Time;
+use rumormill::consensus::genesis::Founding;
 use rumormill::protocol::Config;
 use rumormill::subspace::projected_gradient::Gradient;
 use rumormill_topology::rate::RateScheme;
@@ -78,6 +79,18 @@ impl LoadedNode {
             check_admission(&file.run, &identity, guest.is_some() || run_key.is_some())?;
         }
         let is_first_start = entries.is_empty();
+        let is_new = |founding: &Founding| !founding.founders.contains(&identity.node_id());
+        if let Some(path) = founded_at.filter(|_| is_first_start && run_key.is_some())
+            && founding.as_ref().is_some_and(is_new)
+        {
+            tracing::warn!(
+                "the run of {} has started before with other nodes, which {} names, so this node \
+                 waits for them. To train anew, stop all nodes, make a new run with `rumormill init \
+                 --force`, give its file to all members, and start them with empty data directories",
+                path.display(),
+                run_key::start_of(path).display()
+            );
+        }
         let storage = Storage {
             directory: Some(directory.clone()),
             going_on_from: checkpoints_of(directory, &entries, run, &prepared.task.base),

@@ -3,6 +3,7 @@
 use std::path::Path;
 
 use anyhow::Result;
+use rumormill::run::manifest::Manifest;
 
 use crate::console::Unreachable;
 use crate::daemon::error::TWO_HISTORIES;
@@ -17,7 +18,7 @@ use crate::storage::file::command_for;
 /// Prints the last lines, and returns the exit code.
 pub(super) fn finish(
     args: &Options,
-    model: &str,
+    run: &Manifest,
     directory: &Path,
     outcome: &NodeEnd,
 ) -> Result<u8> {
@@ -28,8 +29,15 @@ pub(super) fn finish(
     if is_told && all.len() > 1 && all[0].own.steps.is_some() {
         crate::console::write_stderr(&members::table(all));
     }
-    let measure = Measure::new(model);
+    let measure = Measure::new(&run.model);
     line.findings.iter().for_each(|finding| say!("warning: {}", finding.text));
+    if is_told {
+        for member in &line.hardly_counted {
+            let you = if member.node == line.peer_id { " (you)" } else { "" };
+            say!("warning: {}", member.hardly_counted(&(member.label() + you)));
+        }
+        line.of_classes().iter().for_each(|text| say!("warning: {text}"));
+    }
     if args.json {
         crate::console::print(&(serde_json::to_string(&line)? + "\n"))?;
     } else if let Some(steps) = status.steps {
@@ -40,6 +48,10 @@ pub(super) fn finish(
             line.state_hash.as_deref().unwrap_or_default()
         );
     } else if outcome.ending == Ending::Certified {
+        let rows = match run.has_own_rows() {
+            true => "on this member's own held-out rows only: ",
+            false => measure.rows(),
+        };
         crate::console::print(&format!(
             "finished: {} rounds, {} member{}, model {}\n{}{}, \
              {} {} here\n",
@@ -47,7 +59,7 @@ pub(super) fn finish(
             status.members,
             if status.members == 1 { "" } else { "s" },
             line.state_hash.as_deref().unwrap_or_default(),
-            measure.rows(),
+            rows,
             measure.quality(line.accuracy, line.loss),
             line.probes,
             if line.length.is_some_and(|length| length.pace.is_some()) {

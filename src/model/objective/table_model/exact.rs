@@ -17,6 +17,9 @@ impl TableModel {
         let weights = self.last().weights(params);
         let mut base = params[weights.len()..].to_vec();
         base.resize(width, 0.0);
+        for (base, offset) in base.iter_mut().zip(self.logit_offsets()) {
+            *base += f64::from(*offset);
+        }
         // Avoids `0 · ∞`, as the kernel does. Without an offset, a diverging weight counts only where it is used.
         // One output sums in another order than several. Results for a seed depend on it.
         if offset != 0.0 && width == 1 {

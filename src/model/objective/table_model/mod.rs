@@ -33,7 +33,7 @@ use self::convolution::{Convolutions, NetworkSizes};
 use self::goal::Goal;
 use self::layer::Layer;
 use super::{
-    BatchedProbes, CLIP, Evaluation, ModelSpec, Objective, PARAMETERS_MAX, Scratch, Split,
+    BatchedProbes, CLIP, Evaluation, Goals, ModelSpec, Objective, PARAMETERS_MAX, Scratch, Split,
     TensorSpec, mean_in_parts,
 };
 use crate::math::Math;
@@ -56,6 +56,8 @@ pub struct TableModel {
     math: Math,
     /// What is added to the outputs of each training row, if anything.
     row_offsets: Vec<f32>,
+    /// What is added to the outputs of all training rows, if not the dataset's offsets.
+    output_offsets: Option<Vec<f32>>,
 }
 
 /// Why a model cannot be built for a dataset.
@@ -150,8 +152,16 @@ impl TableModel {
     pub fn mlp(dataset: Arc<Dataset>, hidden: &[usize], l2: f64) -> TableModel {
         let layers = layer::stack(0, &[&[dataset.features], hidden, &[dataset.classes]].concat());
         let spec = ModelSpec::Mlp { hidden: hidden.into(), l2, clips: false };
-        let (math, row_offsets) = (Math::System, Vec::new());
-        TableModel { spec, dataset, convolutions: None, layers, l2, math, row_offsets }
+        TableModel {
+            spec,
+            dataset,
+            convolutions: None,
+            layers,
+            l2,
+            math: Math::System,
+            row_offsets: Vec::new(),
+            output_offsets: None,
+        }
     }
 
     /// The model with these functions in its loss, instead of the system's.
@@ -185,6 +195,7 @@ impl TableModel {
             l2: 0.0,
             math: Math::System,
             row_offsets: Vec::new(),
+            output_offsets: None,
         })
     }
 
@@ -335,6 +346,24 @@ impl Objective for TableModel {
 
     fn quality(&self, state: &State, split: Split, scratch: &mut Scratch) -> Evaluation {
         self.evaluate(&state.to_vec(), split, scratch)
+    }
+
+    /// Least squares onto the classes gives no logits that could be adjusted.
+    fn goals(&self) -> Option<Goals<'_>> {
+        let Table { labels, targets, .. } = &self.dataset.train;
+        match self.spec {
+            ModelSpec::Regression { .. } => Some(Goals::Targets(targets)),
+            ModelSpec::Linear { .. } => None,
+            _ => Some(Goals::Classes(labels)),
+        }
+    }
+
+    fn with_logit_offsets(&self, offsets: Vec<f32>) -> Option<Arc<dyn Objective>> {
+        let offsets = match (&self.spec, &offsets[..]) {
+            (ModelSpec::Logistic { .. }, [first, second]) => vec![second - first],
+            _ => offsets,
+        };
+        Some(Arc::new(TableModel { output_offsets: Some(offsets), ..self.clone() }))
     }
 
     fn held_out_rows(&self) -> Option<usize> {

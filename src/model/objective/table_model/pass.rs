@@ -180,9 +180,13 @@ impl TableModel {
         loss / count + self.penalty(&scratch.table.ends[0])
     }
 
-    /// The exact models have none, because their gradients are computed elsewhere.
+    /// What is added to the outputs of all training rows. The exact models ignore their dataset's offsets.
     pub(super) fn logit_offsets(&self) -> &[f32] {
-        if self.is_exact() { &[] } else { &self.dataset.logit_offsets }
+        match &self.output_offsets {
+            Some(offsets) => offsets,
+            None if self.is_exact() => &[],
+            None => &self.dataset.logit_offsets,
+        }
     }
 
     fn block_rows(&self) -> usize {

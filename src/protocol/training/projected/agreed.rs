@@ -328,12 +328,21 @@ fn credits(
     updates: &[(u64, Arc<RoundUpdate>)],
 ) -> Vec<Credit> {
     let (mut credits, pace) = (records.state.credits(manifest), &records.settings.subspace().pace);
+    let whole = records.settings.subspace().assignment_len.max(1);
+    let mut probes = vec![0_usize; credits.len()];
     for (within, origin, has_counted) in judged(records, updates) {
         if let Some(credit) = credits.get_mut(origin.index()) {
             // Without local steps, the pace has none. The steps of a black box are its calls.
-            let steps = match manifest.is_black_box() {
-                true => 2 * records.part(within, origin).len().min(1 << 14) as u16,
-                false => pace.steps(origin.index()).max(manifest.ruleset().steps_as_taken.into()),
+            let len = records.part(within, origin).len();
+            let steps = if manifest.is_black_box() {
+                2 * len.min(1 << 14) as u16
+            } else if manifest.awaits_members() {
+                // A step is a whole record, so short ones add up.
+                let before = probes[origin.index()];
+                probes[origin.index()] += if has_counted { len } else { 0 };
+                (probes[origin.index()].div_ceil(whole) - before.div_ceil(whole)) as u16
+            } else {
+                pace.steps(origin.index()).max(manifest.ruleset().steps_as_taken.into())
             };
             credit.note(steps, has_counted);
         }

@@ -3,7 +3,8 @@
 //! A member's *quota* is the number of records that others expect of it in a round: its median in a certified height. A
 //! round closes when half of the quotas are here. So a fast node seldom waits for a slow one, or for a distant one. After
 //! a patience time it closes anyway. A node's own probes count only once it has made all of them. If nodes may not run ahead, a round waits for nearly all quotas. With local steps, it
-//! waits for them too, but only for a *grace time* after the first half. It also waits for its [references](super::references). Closing is local and tentative: records that come
+//! waits for them too, but only for a *grace time* after the first half. It also waits for its [references](super::references), and
+//! with private rows [for each member](super::awaiting). Closing is local and tentative: records that come
 //! later change coefficients ([`super::rounds`]).
 //!
 //! A follower measures nothing. Its rounds wait for a member that does. Otherwise followers would use up a run without training.
@@ -11,6 +12,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::ProjectedTraining;
+use super::awaiting::Awaiting;
 use super::records::Records;
 use super::references::{self, Heard};
 use crate::base::id::{Origin, Round};
@@ -114,6 +116,9 @@ impl ProjectedTraining {
                 || (may_close && self.awaits_references(run, deciding, round));
             let [nearly_all, half] =
                 [BARRIER_16, ENOUGH_16].map(|part| !is_in_vain && 16 * held >= wanted * part);
+            if self.awaiting.is_some() {
+                self.closing.grace_due = None;
+            }
             let enough = match () {
                 () if manifest.has_local_steps() => {
                     let begun = || now + self.closing.grace(&round_trip_s);
@@ -122,7 +127,7 @@ impl ProjectedTraining {
                     nearly_all || self.closing.grace_due.is_some_and(|due| due <= now)
                 }
                 () if has_barrier => nearly_all,
-                () => half,
+                () => half && !self.waits_for_record(run, deciding, now),
             };
             let is_over = |due: Option<Time>| due.is_some_and(|due| due <= now);
             let impatient = !enough && is_over(self.patience_due(run, deciding));
@@ -142,6 +147,16 @@ impl ProjectedTraining {
         if closed_any {
             self.settle(run, deciding, out);
         }
+    }
+
+    /// Whether the oldest open round, which has half of its quotas, still waits for a slower member.
+    fn waits_for_record(&mut self, run: &Run, deciding: &Deciding, now: Time) -> bool {
+        if !self.awaits_record(run, deciding) {
+            return false;
+        }
+        let wait = self.awaiting.as_ref().and_then(Awaiting::round_wait);
+        self.closing.grace_due = wait.map(|wait| self.closing.since + wait);
+        self.closing.grace_due.is_none_or(|due| now < due)
     }
 
     /// Number of records held of the oldest open round, and number wanted. Each member counts up to its quota. `None` if
@@ -289,6 +304,7 @@ impl ProjectedTraining {
             return Time::from_secs_f64(FOLLOWER_PATIENCE_S / rounds);
         }
         let round_s = self.own_round_s(run).unwrap_or(0.0) + self.clock_wait_s(run);
+        let round_s = self.awaiting.as_ref().and_then(|it| it.round_s).unwrap_or(round_s);
         let base = run.config.patience.max(Time::from_secs_f64(6.0 * round_s));
         Time(base.0.saturating_mul(1 << self.closing.impatient.min(5)))
     }

@@ -31,9 +31,11 @@ impl ProjectedTraining {
                 || ledger.segment(*origin).is_some_and(|segment| segment.closed)
                 || ledger.evidence().contains_key(origin)
         };
-        self.rounds.closed >= end + LAG_ROUNDS
-            || settings.active.iter().all(beyond)
-            || self.complete_due(run, deciding).is_some_and(|due| due <= now)
+        let is_whole = match &self.awaiting {
+            Some(awaiting) => awaiting.members(deciding, height).all(|origin| beyond(&origin)),
+            None => self.rounds.closed >= end + LAG_ROUNDS || settings.active.iter().all(beyond),
+        };
+        is_whole || self.complete_due(run, deciding).is_some_and(|due| due <= now)
     }
 
     /// When the lowest open height counts as complete although some members were not seen to go on.
@@ -42,6 +44,9 @@ impl ProjectedTraining {
         let is_open = !deciding.is_complete(height)
             && !self.is_measuring_before(run, run.rules.first_round(height + 1));
         let closed_at = self.own.get(&height)?.closed_at.filter(|_| is_open)?;
+        if let Some(wait) = self.awaiting.as_ref().and_then(|it| it.height_wait(run)) {
+            return Some(closed_at + wait);
+        }
         let round_s = self.own_round_s(run).unwrap_or(0.0);
         Some(closed_at + run.config.patience.max(Time::from_secs_f64(2.0 * round_s)))
     }

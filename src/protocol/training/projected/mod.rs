@@ -4,13 +4,15 @@
 //! become an update. They share the rest.
 //!
 //! `worker` chooses the next assignment, and `own` signs its records. `closing` says when a round ends, and `rounds` turns its
-//! records into coefficients. `completing` says when this node is done with a height. `audits` repeats the assignments of others, and `rating` probes along their records.
+//! records into coefficients. `completing` says when this node is done with a height, and `awaiting` how long both wait for
+//! slow members. `audits` repeats the assignments of others, and `rating` probes along their records.
 //! `ending` has this node's part in an early end. `agreed` and `verdicts` have what all nodes conclude from the `records` of a height.
 //! `references` says which records count while members are away. `searching` adapts the probes of a black box, and `freshness`
 //! lets them begin at the newest point.
 
 mod agreed;
 mod audits;
+mod awaiting;
 mod closing;
 mod completing;
 mod ending;
@@ -38,6 +40,7 @@ use crate::protocol::method::{Activity, Context, Method, Notice, View, Weights};
 use crate::protocol::run::Run;
 use crate::protocol::{Event, Input, Output, Stats, Tempo};
 pub(super) use agreed::ProjectedRules;
+use awaiting::Awaiting;
 use closing::Closing;
 use ending::Stopwatch;
 use own::OwnHeight;
@@ -50,6 +53,8 @@ use worker::Worker;
 pub(super) struct ProjectedTraining {
     rounds: Rounds,
     closing: Closing,
+    /// `None` if the run does not await members.
+    awaiting: Option<Awaiting>,
     worker: Worker,
     rating: Option<Rating>,
     stopwatch: Stopwatch,
@@ -67,6 +72,7 @@ impl ProjectedTraining {
         ProjectedTraining {
             rounds: Rounds::new(&run.rules.manifest),
             closing: Closing::default(),
+            awaiting: run.rules.manifest.awaits_members().then(Awaiting::default),
             worker: Worker::new(run),
             rating: Rating::new(run),
             stopwatch: Stopwatch::default(),
@@ -163,16 +169,22 @@ impl Method for ProjectedTraining {
         let Context { run, deciding, neighbors, .. } = node;
         match notice {
             Notice::Input(Input::Gradients { assignment, grads }) => {
-                return self.on_gradients(run, deciding, assignment, &grads, now);
+                return self.on_gradients(run, deciding, assignment, &grads, now, out);
             }
             Notice::Input(Input::Distance(distance)) => self.on_distance(run, deciding, distance),
             Notice::Input(Input::Validated(loss)) => self.on_validated(loss),
             Notice::Input(Input::Rated(objections)) => self.on_rated(objections, now),
+            Notice::Input(Input::UncachedRow(time)) => {
+                if let Some(prober) = &mut self.worker.prober {
+                    prober.uncached_row = time;
+                }
+            }
             Notice::Input(Input::StopMeasuring) => self.worker.is_on = false,
             Notice::Input(_) => {}
             Notice::Started => self.closing.since = now,
             Notice::Clock { has_neighbors } => self.keep_time(run, deciding, has_neighbors, now),
             Notice::Records => {
+                self.update_awaiting(node, now);
                 self.close_rounds(run, deciding, || neighbors.round_trip_s(), now, out)
             }
             Notice::Extended { rounds, members } => {
@@ -186,7 +198,7 @@ impl Method for ProjectedTraining {
             Notice::Complete(height) => self.leave(run, height),
             Notice::Decided(block) => {
                 let own = deciding.origin(&run.me).and_then(|me| block.lens.get(me.index()));
-                self.note_certified(deciding.certified(), own.map_or(0, |&len| len as usize));
+                self.note_certified(run, deciding, own.map_or(0, |&len| len as usize), out);
                 self.end_height(run, deciding, !block.equivocators.is_empty(), now, out);
                 self.count_rounds(run, deciding);
             }
@@ -211,7 +223,7 @@ impl Method for ProjectedTraining {
     }
 
     fn next_work(&mut self, node: Context<'_>, now: Time, out: &mut Vec<Output>) -> bool {
-        self.work(node.run, node.deciding, || node.neighbors.round_trip_s(), now, out)
+        self.work(node, now, out)
     }
 
     fn sign(&mut self, node: Context<'_>, height: u64, all: bool) -> Option<(Origin, Segment)> {

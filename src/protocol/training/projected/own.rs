@@ -12,8 +12,12 @@ use crate::consensus::ledger::Segment;
 use crate::protocol::deciding::Deciding;
 use crate::protocol::method::Context;
 use crate::protocol::run::Run;
+use crate::protocol::{Event, Output};
 use crate::run::stopping;
+use crate::spsa::keeping_up::Lateness;
 use crate::spsa::lb8;
+use crate::spsa::size::LinkTimes;
+use crate::spsa::worker::Prober;
 use crate::subspace::projected_gradient::Gradient;
 
 /// This node's part in a height.
@@ -41,6 +45,13 @@ pub(super) struct Own {
 }
 
 impl Own {
+    /// Whether it has measured anything, besides its report.
+    fn has_probes(&self, run: &Run) -> bool {
+        let rounds = self.counts.iter().take(run.rules.shape.limits.rounds);
+        let len: usize = rounds.map(|count| usize::from(*count)).sum();
+        self.bytes.iter().take(len).any(|byte| *byte != lb8::ABSTAIN)
+    }
+
     /// These records as those of this node, for [`Deciding::records`].
     pub(super) fn as_own<'a>(&'a self, deciding: &Deciding, me: &NodeId) -> Option<OwnRecords<'a>> {
         let Own { counts, bytes, .. } = self;
@@ -98,11 +109,15 @@ impl ProjectedTraining {
             self.append_report(node, height);
         }
         let is_idle = self.worker.task.is_none();
+        // Others may wait for a whole record, so it does not wait for this node's report.
+        let next_round = match self.awaiting {
+            Some(_) => self.own_next_round(run, deciding),
+            None => self.worker.round,
+        };
         let own = &mut self.own.entry(height).or_default().records;
         // It is news, too, that no more records come. The leader of the decision waits for this.
         let has_news = own.bytes.len() > own.signed_len || (closed && !own.closed);
-        let has_left_round =
-            !self.worker.is_on || self.worker.round >= first + own.counts.len() as u64;
+        let has_left_round = !self.worker.is_on || next_round >= first + own.counts.len() as u64;
         // A signature is longer than a few records. If members may run far ahead, it covers several rounds.
         let is_enough = own.bytes.len() >= own.signed_len + size_of::<Signature>()
             || own.counts.len()
@@ -160,7 +175,9 @@ impl ProjectedTraining {
             report.extend(pace.unwrap_or_default());
         }
         if let Some((prober, plan)) = spsa {
-            report.extend(prober.proposal(plan, neighbors.link_times()));
+            let farthest_s = self.awaiting.as_ref().map_or(0.0, |awaiting| awaiting.farthest_s);
+            report
+                .extend(prober.proposal(plan, LinkTimes { farthest_s, ..neighbors.link_times() }));
         }
         if let Some((rating, settings)) = self.rating.as_ref().zip(deciding.settings(height)) {
             report.extend(rating.ballot(run, deciding, settings).to_bytes());
@@ -176,10 +193,34 @@ impl ProjectedTraining {
         records.bytes.extend(report);
     }
 
-    /// Counts this node's records that came too late. `certified` of its bytes count.
-    pub(super) fn note_certified(&mut self, height: u64, certified: usize) {
-        let own = self.own.get(&height).map_or(0, |own| own.records.bytes.len());
-        self.stats.dropped += own.saturating_sub(certified) as u64;
+    /// Counts this node's records of the decided height that came too late. `certified` of its bytes count.
+    pub(super) fn note_certified(
+        &mut self,
+        run: &Run,
+        deciding: &Deciding,
+        certified: usize,
+        out: &mut Vec<Output>,
+    ) {
+        let Some(own) = self.own.get(&deciding.certified()).map(|own| &own.records) else { return };
+        self.stats.dropped += own.bytes.len().saturating_sub(certified) as u64;
+        if certified > 0 {
+            self.worker.keeping_up.note_counted();
+        } else if own.has_probes(run) {
+            self.note_lost(run, deciding, out);
+        }
+    }
+
+    /// Notes that probes of this node have come too late, and tells why if it begins to sit out.
+    pub(super) fn note_lost(&mut self, run: &Run, deciding: &Deciding, out: &mut Vec<Output>) {
+        if self.awaiting.is_none() || !self.worker.keeping_up.note_lost(deciding.certified()) {
+            return;
+        }
+        let record_s = self.worker.prober.as_ref().and_then(Prober::mean_record_s).unwrap_or(0.0);
+        let round_s = self.closing.pace_s.unwrap_or(f64::INFINITY);
+        let is_slow = record_s > round_s * f64::from(run.rules.manifest.rounds_per_height) / 2.0;
+        let lateness =
+            if is_slow { Lateness::Machine { record_s, round_s } } else { Lateness::Link };
+        out.push(Output::Event(Event::TooLate(lateness)));
     }
 
     /// Makes a signed segment this node's own records of a height. Records that were measured but not signed are

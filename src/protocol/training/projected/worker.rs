@@ -12,8 +12,10 @@ use crate::base::time::Time;
 use crate::learner::Change;
 use crate::protocol::agreed::HeightSettings;
 use crate::protocol::deciding::Deciding;
+use crate::protocol::method::Context;
 use crate::protocol::run::Run;
 use crate::protocol::{Event, Output};
+use crate::spsa::keeping_up::KeepingUp;
 use crate::spsa::lb8;
 use crate::spsa::rating::job::RatingJob;
 use crate::spsa::update::{PageChange, damping};
@@ -53,6 +55,7 @@ pub(super) struct Worker {
     clock: PoissonClock,
     /// With SPSA, this replaces the clock and the times above.
     pub(super) prober: Option<Prober>,
+    pub(super) keeping_up: KeepingUp,
     /// When the gradient clock fires next.
     pub(super) due: Option<Time>,
     /// Its last wait for the others' records.
@@ -80,6 +83,7 @@ impl Worker {
             ended: None,
             clock: clock(0),
             prober: run.rules.manifest.spsa.map(prober),
+            keeping_up: KeepingUp::default(),
             due: None,
             wait: None,
             is_on: true,
@@ -118,6 +122,11 @@ impl Worker {
         probes && asks && self.round == round && made < usual
     }
 
+    /// Whether a piece of this node's own record is under way.
+    pub(super) fn is_probing(&self) -> bool {
+        matches!(self.task, Some(Job::Measure(_)))
+    }
+
     /// Goes to the beginning of a round.
     pub(super) fn enter(&mut self, round: u64) {
         (self.round, self.position) = (round, 0);
@@ -140,9 +149,7 @@ impl ProjectedTraining {
     /// Returns whether the node has abstained instead.
     pub(super) fn work(
         &mut self,
-        run: &Run,
-        deciding: &Deciding,
-        round_trip_s: impl Fn() -> f64,
+        node @ Context { run, deciding, .. }: Context<'_>,
         now: Time,
         out: &mut Vec<Output>,
     ) -> bool {
@@ -154,7 +161,7 @@ impl ProjectedTraining {
         if self.worker.task.is_some() {
             return false;
         }
-        match self.next_task(run, deciding, round_trip_s, now, out) {
+        match self.next_task(node, now, out) {
             Ok(Job::Measure(assignment)) if run.follows => {
                 self.abstain(run, deciding, &assignment);
                 (self.worker.due, self.worker.stalled) = (Some(now), None);
@@ -209,9 +216,7 @@ impl ProjectedTraining {
     /// The next piece of work. The error is what this node waits for, or `None` if it has nothing more to measure.
     fn next_task(
         &mut self,
-        run: &Run,
-        deciding: &Deciding,
-        round_trip_s: impl Fn() -> f64,
+        Context { run, deciding, neighbors, .. }: Context<'_>,
         now: Time,
         out: &mut Vec<Output>,
     ) -> Result<Job, Option<String>> {
@@ -245,6 +250,14 @@ impl ProjectedTraining {
                 let waits = "this node is no member yet: its request to join is not certified";
                 return Err(Some(waits.into()));
             };
+            let is_in_vain = || {
+                self.worker.keeping_up.sits_out(height)
+                    || neighbors.have_certified(run, deciding, height)
+            };
+            if self.awaiting.is_some() && is_in_vain() {
+                self.worker.enter(rules.first_round(height + 1));
+                continue;
+            }
             if !run.follows && self.claim_distance(run, deciding, height) {
                 return Ok(Job::Distance);
             }
@@ -258,7 +271,8 @@ impl ProjectedTraining {
                 return Err(None);
             }
             let waits = self.worker.round >= self.rounds.closed + staleness;
-            if has_time && let Some(audit) = self.next_audit(run, deciding, height, waits) {
+            let may_audit = has_time && (waits || !self.skips_most_rounds());
+            if may_audit && let Some(audit) = self.next_audit(run, deciding, height, waits) {
                 if audit.probes.is_some() {
                     return Ok(Job::Repeat(audit));
                 }
@@ -284,7 +298,7 @@ impl ProjectedTraining {
                 continue;
             }
             let may_wait = self.rounds.searches.is_some() && self.worker.position == 0 && has_time;
-            if may_wait && self.awaits_last_round(run, deciding, round_trip_s(), now) {
+            if may_wait && self.awaits_last_round(run, deciding, neighbors.round_trip_s(), now) {
                 return Err(None);
             }
             let assignment = match settings.subspace().spsa {
@@ -293,6 +307,13 @@ impl ProjectedTraining {
             };
             return Ok(Job::Measure(assignment));
         }
+    }
+
+    /// Whether this node is so slow that the audits of a height would leave it no time for a record.
+    fn skips_most_rounds(&self) -> bool {
+        let record_s = self.worker.prober.as_ref().and_then(Prober::mean_record_s);
+        let times = record_s.zip(self.closing.pace_s);
+        self.awaiting.is_some() && times.is_some_and(|(record_s, pace_s)| record_s > 2.0 * pace_s)
     }
 
     /// Whether the distance that sets the learning rate is still to be measured in a height. Then it counts as measured.
@@ -337,6 +358,7 @@ impl ProjectedTraining {
         assignment: Assignment,
         grads: &[f64],
         now: Time,
+        out: &mut Vec<Output>,
     ) -> bool {
         let repeats = match &self.worker.task {
             Some(Job::Measure(asked)) if *asked == assignment => false,
@@ -361,7 +383,12 @@ impl ProjectedTraining {
         }
         self.stats.slots += grads.len().min(assignment.slots.len()) as u64;
         self.stats.failed += grads.iter().filter(|grad| !grad.is_finite()).count() as u64;
-        self.add_grads(run, deciding, &assignment, grads);
+        if run.rules.height_of(round) < deciding.certified() {
+            self.stats.dropped += grads.len().min(assignment.slots.len()) as u64;
+            self.note_lost(run, deciding, out);
+        } else {
+            self.add_grads(run, deciding, &assignment, grads);
+        }
         assignment.path.is_some() || self.has_narrow_probes(run, deciding)
     }
 

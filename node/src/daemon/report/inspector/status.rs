@@ -7,7 +7,7 @@ use rumormill::base::time::Time;
 use super::parts::Inspector;
 use crate::daemon::report::defense::Defense;
 use crate::daemon::report::findings;
-use crate::daemon::report::members::{Cause, MemberLine, contributions};
+use crate::daemon::report::members::{Cause, MemberLine, contributions, hardly_counted};
 use crate::daemon::report::status::Status;
 use crate::daemon::report::status_report::StatusReport;
 use crate::daemon::report::steps::StepCount;
@@ -92,6 +92,7 @@ impl Inspector<'_> {
             trust: mean(&self.reports.trust),
             excluded: excluded.collect(),
             findings: findings::lines(self.protocol, self.names),
+            hardly_counted: hardly_counted(self.protocol, self.names),
             audit_scores: self.protocol.audit_scores(),
             probes,
             gradient: Some(self.compute.gradient),

@@ -24,11 +24,16 @@ impl Inspector<'_> {
         let state = self.protocol.state();
         let voting = state.voters().voting();
         let ids = voting.iter().filter_map(|origin| state.roster().id(*origin).copied());
+        // Not every member is a neighbor. But in a run that stands still, the words that others pass on may be old.
+        let is_still = self.reports.moved.elapsed() >= USUAL_WAIT && self.peers.seeks_more();
+        let hears_others = !self.peers.links.is_empty() && !is_still;
+        let is_heard = |id: &NodeId| {
+            self.presence.away_for(id).is_none() && self.protocol.deciding().hears(id)
+        };
         let is_here = |id: &NodeId| {
             *id == self.protocol.id()
                 || self.peers.links.contains_key(id)
-                // Not every member is a neighbor.
-                || (self.presence.away_for(id).is_none() && self.protocol.deciding().hears(id))
+                || (hears_others && is_heard(id))
         };
         let absent = ids.filter(|id| !is_here(id)).collect();
         (absent, quorum(voting.len(), self.tolerated()))
@@ -108,8 +113,13 @@ impl Inspector<'_> {
             (_, false) => format!("{missing} of these voters must return: {}", names.join(", ")),
         };
         if self.peers.links.is_empty() {
-            text += ". No node is reachable: check the network, or start a voter with --stay if the run has ended meanwhile. If the voters are gone for good, `rumormill continue` begins a new run from this model";
+            text += ". No node is reachable: check the network";
         }
+        text += ". If the run has ended meanwhile, start a voter with --stay. If the voters are gone for good, ";
+        text += match self.protocol.certified() {
+            0 => "make a new run, as with `rumormill init --force`",
+            _ => "`rumormill continue` begins a new run from this model",
+        };
         Some(text)
     }
 }
