@@ -206,7 +206,9 @@ impl Schema {
     /// The balanced draws of the founders whose `summaries` have settled it.
     pub fn balance(&self, summaries: &[Summary]) -> Balance {
         if self.target.is_some() {
-            return Balance::OF_TARGETS;
+            return Balance::new(&Vec::from_iter(
+                summaries.iter().map(|summary| vec![summary.rows]),
+            ));
         }
         Balance::new(&class_counts(&self.classes, &super::classes::united(summaries.iter())))
     }

@@ -42,6 +42,8 @@ pub(super) struct Draws {
     /// The model with which it measures.
     pub(super) objective: Arc<dyn Objective>,
     groups: Groups,
+    /// The weight of its loss.
+    weight: f64,
 }
 
 enum Groups {
@@ -56,8 +58,10 @@ enum Groups {
 impl Balancing {
     /// `None` if the run draws all rows equally often.
     pub(super) fn new(manifest: &Manifest) -> Option<Balancing> {
-        let classes = manifest.schema.as_ref().map(|schema| &schema.classes);
-        let pooled = classes.map(|classes| classes.iter().map(|(_, rows)| *rows).collect());
+        let pooled = manifest.schema.as_ref().map(|schema| match schema.target {
+            Some(_) => vec![schema.rows],
+            None => schema.classes.iter().map(|(_, rows)| *rows).collect(),
+        });
         Some(Balancing { balance: manifest.balance.clone()?, pooled, known: BTreeMap::new() })
     }
 
@@ -72,7 +76,7 @@ impl Balancing {
         let own = |all: usize| rows.map_or_else(|| (0..all as u32).collect(), <[u32]>::to_vec);
         match objective.goals()? {
             Goals::Classes(labels) => self.of_classes(objective, labels, own(labels.len())),
-            Goals::Targets(targets) => Draws::of_targets(objective, targets, own(targets.len())),
+            Goals::Targets(targets) => self.of_targets(objective, targets, own(targets.len())),
         }
     }
 
@@ -90,8 +94,8 @@ impl Balancing {
         let counts = Vec::from_iter(by_class.iter().map(|rows| rows.len() as u64));
         let of_table = || balance::class_counts(labels.iter().copied(), classes);
         let pooled = self.pooled.clone().unwrap_or_else(of_table);
-        let objective =
-            objective.with_logit_offsets(self.balance.logit_offsets(&counts, &pooled))?;
+        let offsets = self.balance.logit_offsets(&counts, &pooled);
+        let objective = objective.balanced(offsets, self.balance.gain(&pooled))?;
         let mut sum = 0.0;
         let mut groups = Vec::new();
         for (share, rows) in balance::draw_shares(&counts).into_iter().zip(by_class) {
@@ -100,7 +104,28 @@ impl Balancing {
                 groups.push((sum, rows));
             }
         }
-        Some(Draws { objective, groups: Groups::Classes(groups) })
+        let weight = self.balance.weight(&counts, &pooled);
+        Some(Draws { objective, groups: Groups::Classes(groups), weight })
+    }
+
+    fn of_targets(
+        &self,
+        objective: &dyn Objective,
+        targets: &[f32],
+        rows: Vec<u32>,
+    ) -> Option<Draws> {
+        let pooled = self.pooled.clone().unwrap_or_else(|| vec![targets.len() as u64]);
+        let weight = self.balance.weight(&[rows.len() as u64], &pooled);
+        let target = |row: &u32| targets[*row as usize];
+        let (large, usual): (Vec<u32>, Vec<u32>) =
+            rows.iter().partition(|row| balance::is_large(target(row)));
+        let has_tail = balance::have_large_tail(rows.iter().map(target));
+        let groups = match has_tail && large.len() * LARGE_PART <= usual.len() {
+            true => Groups::Targets { usual, large },
+            false if rows.is_empty() => return None,
+            false => Groups::Classes(vec![(1.0, rows)]),
+        };
+        Some(Draws { objective: objective.balanced(Vec::new(), 1.0)?, groups, weight })
     }
 }
 
@@ -126,18 +151,6 @@ impl Learner {
 }
 
 impl Draws {
-    fn of_targets(objective: &dyn Objective, targets: &[f32], rows: Vec<u32>) -> Option<Draws> {
-        let target = |row: &u32| targets[*row as usize];
-        let has_tail = balance::have_large_tail(rows.iter().map(target));
-        let (large, usual): (Vec<u32>, Vec<u32>) =
-            rows.into_iter().partition(|row| balance::is_large(target(row)));
-        if !has_tail || large.len() * LARGE_PART > usual.len() {
-            return None;
-        }
-        let objective = objective.with_logit_offsets(Vec::new())?;
-        Some(Draws { objective, groups: Groups::Targets { usual, large } })
-    }
-
     /// Draws a minibatch of about `count` rows.
     pub(super) fn minibatch(&self, mut rng: KeyedRng, count: usize) -> Vec<Stratum> {
         let start = rng.unit_f64();
@@ -149,13 +162,13 @@ impl Draws {
                     let class = classes.partition_point(|(sum, _)| *sum <= place);
                     one_of(&classes[class.min(classes.len() - 1)].1)
                 };
-                vec![Stratum { rows: (0..count).map(row).collect(), weight: 1.0 }]
+                vec![Stratum { rows: (0..count).map(row).collect(), weight: self.weight }]
             }
             Groups::Targets { usual, large } => {
                 let all = (usual.len() + large.len()) as f64;
                 let mut stratum = |rows: &[u32], count: usize| Stratum {
                     rows: (0..count.max(1)).map(|_| one_of(rows)).collect(),
-                    weight: rows.len() as f64 / all,
+                    weight: self.weight * rows.len() as f64 / all,
                 };
                 let of_large = count / LARGE_PART;
                 vec![stratum(usual, count - of_large), stratum(large, of_large)]

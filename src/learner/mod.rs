@@ -128,7 +128,8 @@ impl Learner {
     /// memory. A copy is kept only if the members find the learning rate.
     pub fn new(task: Task, manifest: &Manifest) -> Learner {
         let Task { objective, rows, population, base, threads } = task;
-        let mut validation = Validation::new(manifest, population);
+        let mut validation =
+            Validation::new(manifest, population).sparing_rare_rows(manifest, &*objective);
         let member = manifest.sparse.as_ref().map(|sparse| Member::new(sparse, manifest.draws()));
         let multiplications = objective.step_multiplications(manifest.batch);
         let orthogonalizer = Orthogonalizer::new(base.layout(), multiplications)

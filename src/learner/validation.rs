@@ -9,6 +9,8 @@
 use std::sync::Arc;
 
 use crate::base::sample::KeyedRng;
+use crate::data::balance::rare_rows;
+use crate::model::objective::{Goals, Objective};
 use crate::run::manifest::Manifest;
 use crate::run::relative_loss::Reference;
 
@@ -16,6 +18,8 @@ use crate::run::relative_loss::Reference;
 pub(super) struct Validation {
     /// In increasing order. They are at most half of the training table.
     all: Vec<u32>,
+    /// The rows of rare classes, in increasing order. Training cannot spare them, so it keeps them, too.
+    rare: Vec<u32>,
     /// Number of training rows that stand in for them, if there are none.
     watched: usize,
     /// Whether the reported rows come from the whole table, and not only from this member's shard.
@@ -44,10 +48,25 @@ impl Validation {
         let watched = if manifest.guard { WATCHED_MIN.max(2 * manifest.batch as usize) } else { 0 };
         Validation {
             all: all.into_iter().collect(),
+            rare: Vec::new(),
             watched,
             is_common: manifest.ruleset().common_validation,
             reported: Vec::new(),
             reference: manifest.has_own_rows().then(Reference::default),
+        }
+    }
+
+    /// Lets training keep the rows of an objective's rare classes, if the run has balanced draws.
+    pub(super) fn sparing_rare_rows(
+        self,
+        manifest: &Manifest,
+        objective: &dyn Objective,
+    ) -> Validation {
+        match manifest.balance.as_ref().zip(objective.goals()) {
+            Some((balance, Goals::Classes(labels))) => {
+                Validation { rare: rare_rows(labels, balance.mixture.len()), ..self }
+            }
+            _ => self,
         }
     }
 
@@ -68,6 +87,7 @@ impl Validation {
         let rows = rows.map_or_else(|| (0..population as u32).collect(), Arc::unwrap_or_clone);
         let (mut taken, mut rest): (Vec<u32>, Vec<u32>) =
             rows.into_iter().partition(|row| self.all.binary_search(row).is_ok());
+        rest.extend(taken.iter().filter(|row| self.rare.binary_search(row).is_ok()));
         if rest.is_empty() {
             // A member needs a row to train on.
             rest = std::mem::take(&mut taken);

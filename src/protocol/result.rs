@@ -195,12 +195,16 @@ impl Protocol {
         if self.is_finished() {
             self.results.offers.clear();
         }
-        if self.results.deadline().is_some_and(|due| due <= now)
-            && let Some((from, Offer { certified, model, handovers })) =
-                self.results.offers.pop_first()
-        {
+        if self.results.deadline().is_none_or(|due| now < due) {
+            return;
+        }
+        // The result would queue behind a download from the same neighbor.
+        let busy = self.deciding.sync.source();
+        let from = self.results.offers.keys().copied().min_by_key(|from| Some(*from) == busy);
+        if let Some((from, offer)) = from.and_then(|from| self.results.offers.remove_entry(&from)) {
+            let Offer { certified, model, handovers } = offer;
             self.results.source = Some(from);
-            self.deciding.sync.begin_fetching();
+            self.deciding.sync.begin_fetching(from);
             out.push(Output::Skip { from, certified, model, handovers });
         }
     }

@@ -51,7 +51,11 @@ impl Values {
         let sizes = Vec::from_iter(histograms.iter().map(size));
         let mut sorted = Vec::from_iter(sizes.iter().flatten().copied());
         sorted.sort_by(f64::total_cmp);
-        let usual = match sorted.get(sorted.len().saturating_sub(1) / 2) {
+        // Neither of two members can outvote the other. Clipping would only let the one whose rows
+        // are learned first hold the other back.
+        let is_pair = manifest.balance.is_some() && deal.origins() == 2;
+        let last = sorted.len().saturating_sub(1);
+        let usual = match sorted.get(if is_pair { last } else { last / 2 }) {
             Some(&median) if !manifest.subspace.overrides.is_unclipped => median,
             _ => f64::from(f32::MAX),
         };

@@ -73,6 +73,11 @@ pub struct Deal {
 }
 
 impl Deal {
+    /// The number of origins in the roster.
+    pub(super) fn origins(&self) -> usize {
+        self.columns.len()
+    }
+
     /// Deals a round to `roster_len` origins. Those that are not `active` share a column with another.
     pub fn new(
         table: Table,

@@ -192,7 +192,8 @@ mod tests {
             ("thin links", 1e-6, 0.001, 0.9, (480, 256)),
         ] {
             let probe = ProbeTimes { shortest_s: probe_s, mean_s: probe_s };
-            let size = RoundSize::proposed(probe, LinkTimes { shortest_s, mean_s }, 1728);
+            let size =
+                RoundSize::proposed(probe, LinkTimes { shortest_s, mean_s, farthest_s: 0.0 }, 1728);
             assert_eq!(planned(Some(size), None), expected, "{case}");
             assert_eq!(planned(Some(size), Some(300)), (300, 64), "{case}");
         }
@@ -209,7 +210,11 @@ mod tests {
     #[test]
     fn a_busy_machine_takes_no_more_rows_than_it_has_time_for() {
         let probe = ProbeTimes { shortest_s: 5e-6, mean_s: 2.5e-5 };
-        let size = RoundSize::proposed(probe, LinkTimes { shortest_s: 0.1, mean_s: 0.1 }, 1728);
+        let size = RoundSize::proposed(
+            probe,
+            LinkTimes { shortest_s: 0.1, mean_s: 0.1, farthest_s: 0.1 },
+            1728,
+        );
         assert_eq!(planned(Some(size), None), (1728, 128));
     }
 

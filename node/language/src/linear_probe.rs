@@ -95,6 +95,8 @@ struct OnBatch {
 pub struct LinearProbe {
     frozen: Arc<Frozen>,
     goal: Arc<dyn Goal>,
+    /// The head's weight decay.
+    l2: f64,
     head: StandardizedHead,
     /// The head's inputs and classes, without any rows.
     outline: Dataset,
@@ -141,7 +143,7 @@ impl LinearProbe {
             outline.logit_offsets.clear();
         }
         let earlier = earlier.map(|earlier| head.parameters_of(&earlier));
-        Ok(LinearProbe { frozen: Arc::new(frozen), goal, head, outline, earlier })
+        Ok(LinearProbe { frozen: Arc::new(frozen), l2: goal.l2(), goal, head, outline, earlier })
     }
 
     /// What its parameters mean.
@@ -156,7 +158,7 @@ impl LinearProbe {
 
     fn softmax(&self, train: Table) -> TableModel {
         let dataset = Arc::new(Dataset { train, ..self.outline.clone() });
-        TableModel::mlp(dataset, &[], self.goal.l2()).with_math(Math::Portable)
+        TableModel::mlp(dataset, &[], self.l2).with_math(Math::Portable)
     }
 
     fn on(&self, batch: &[u32]) -> OnBatch {
@@ -277,9 +279,10 @@ impl Objective for LinearProbe {
         self.goal.labels().map(Goals::Classes)
     }
 
-    fn with_logit_offsets(&self, logit_offsets: Vec<f32>) -> Option<Arc<dyn Objective>> {
+    /// The penalty is meant for even classes. It would keep a rare one's logit too short to overcome its prior.
+    fn balanced(&self, logit_offsets: Vec<f32>, gain: f64) -> Option<Arc<dyn Objective>> {
         let outline = Dataset { logit_offsets, ..self.outline.clone() };
-        Some(Arc::new(LinearProbe { outline, ..self.clone() }))
+        Some(Arc::new(LinearProbe { outline, l2: self.l2 / gain, ..self.clone() }))
     }
 
     fn uncached_row_time(&self) -> Option<Duration> {

@@ -69,6 +69,10 @@ const RUN_COMMENTS: &[(&str, &str)] = &[
         "schema",
         "The columns, classes and scales of the members' own files, from the summaries of the founders.",
     ),
+    (
+        "balance",
+        "SPSA: members draw their classes equally often, and weigh their loss by their rows. From the founders' counts.",
+    ),
     ("rounds", "Number of rounds, rounded up to whole heights."),
     (
         "validation_rows",

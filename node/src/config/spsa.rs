@@ -79,18 +79,20 @@ impl RunArgs {
 /// How the members of a new run balance their draws. With own rows, that follows from the `founders`'.
 /// `None` if all members have about the same rows of each class, or if the model has no such draws.
 pub(super) fn balance(run: &Prepared, founders: Option<Balance>) -> Result<Option<Balance>> {
+    let members = if run.shards.are_dealt() { run.manifest.founders.count() } else { 1 };
     let labels = match run.task.objective()?.goals() {
         None => return Ok(None),
         Some(_) if founders.is_some() => return Ok(founders),
         Some(Goals::Targets(targets)) => {
-            return Ok(have_large_tail(targets.iter().copied()).then_some(Balance::OF_TARGETS));
+            let is_needed = have_large_tail(targets.iter().copied());
+            let rows = vec![targets.len() as u64];
+            return Ok(is_needed.then(|| Balance::new(&vec![rows; members])));
         }
         Some(Goals::Classes(labels)) => labels,
     };
     let classes = run.dataset.class_names.len();
     let of_rows =
         |rows: &Vec<u32>| class_counts(rows.iter().map(|row| labels[*row as usize]), classes);
-    let members = if run.shards.are_dealt() { run.manifest.founders.count() } else { 1 };
     let shards = run.shards.split(labels, members, run.manifest.seed)?;
     let is_needed = matches!(run.shards, Shards::Dirichlet(_))
         || !are_even(&class_counts(labels.iter().copied(), classes));
@@ -161,7 +163,7 @@ pub(super) fn statement(manifest: &Manifest) -> Option<String> {
     if !manifest.spsa?.fixed {
         text += "; later rounds follow the members' speed and links";
     }
-    if manifest.balance.as_ref().is_some_and(|balance| !balance.mixture.is_empty()) {
+    if manifest.balance.as_ref().is_some_and(|balance| balance.mixture.len() > 1) {
         text += "; members draw their classes equally often, and adjust the logits for that";
     }
     if manifest.probe_width() != Width::USUAL {

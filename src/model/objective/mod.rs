@@ -131,10 +131,10 @@ pub trait Objective: Any + Send + Sync {
         None
     }
 
-    /// The same model with these offsets, instead of its dataset's, on the classes' logits in training.
-    /// It exists if the model has [`Objective::goals`].
-    fn with_logit_offsets(&self, offsets: Vec<f32>) -> Option<Arc<dyn Objective>> {
-        let _ = offsets;
+    /// The same model for balanced draws, if it has [`Objective::goals`]. In training, the classes' logits
+    /// have these offsets instead of its dataset's, and the draws have this [gain](rumormill_data::balance::Balance::gain).
+    fn balanced(&self, logit_offsets: Vec<f32>, gain: f64) -> Option<Arc<dyn Objective>> {
+        let _ = (logit_offsets, gain);
         None
     }
 

@@ -459,7 +459,7 @@ mod tests {
         assert!(!node.may_exit(Time::ZERO, false));
         node.neighbors.all.append(&mut Ended::new(1, END - 1, true).neighbors.all);
         let exchange = Exchange { sequence: 1, ..Exchange::empty(Stage::Close, END) };
-        node.neighbors.hear(&node.deciding, node.neighbor, &exchange, &mut Vec::new());
+        node.neighbors.hear(&node.deciding, node.neighbor, &exchange, Time::ZERO, &mut Vec::new());
         node.close();
         assert!(node.may_exit(Time::ZERO, false));
     }

@@ -14,6 +14,9 @@ const SHARE_MIN: f64 = 0.8;
 /// The common model may be this number of points worse than the reference on the rows of a site.
 const OWN_POINTS_MAX: f64 = 10.0;
 
+/// With fewer rows, chance decides how well any model does on those of a site.
+const JUDGED_ROWS_MIN: usize = 100;
+
 /// Lets one site be far away in half of all runs. In half of all runs, rows are costly until they
 /// are in a cache, as the texts of a linear head are. The sites have these numbers of `rows`.
 pub(super) fn draw(network: &mut Simulation<ModelTrainer>, rows: &[usize], rng: &mut KeyedRng) {
@@ -37,6 +40,7 @@ pub(super) fn draw(network: &mut Simulation<ModelTrainer>, rows: &[usize], rng: 
 /// How an honest site has fared.
 pub(super) struct Fared {
     pub(super) site: usize,
+    pub(super) rows: usize,
     /// Its probes that have counted.
     pub(super) probes: u64,
     /// The points by which the common model is below the reference on fresh rows of this site.
@@ -56,8 +60,8 @@ pub(super) fn faults(sites: &[Fared]) -> Vec<String> {
     if share < SHARE_MIN {
         faults.push(format!("share: a site has {:.0} % of another one's probes", 100.0 * share));
     }
-    for Fared { site, points_below, .. } in sites {
-        if *points_below > OWN_POINTS_MAX {
+    for Fared { site, rows, points_below, .. } in sites {
+        if *rows >= JUDGED_ROWS_MIN && *points_below > OWN_POINTS_MAX {
             faults.push(format!("own score: site {site} is {points_below:.1} points below"));
         }
     }

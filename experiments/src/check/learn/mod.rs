@@ -57,6 +57,7 @@ pub struct LearnArgs {
     evenings: bool,
     /// Simulate 2 to 8 sites with rows of their own, which differ in size, classes, columns and ranges. The reference has all their rows.
     /// With `-- --method spsa`, their speeds, distances and caches differ, too, and each site's share and own score are checked.
+    /// The reference is then the same run, in which each site has the rows of all.
     #[arg(long, group = "kind", conflicts_with_all = ["sockets", "no_guard"])]
     sites: bool,
     /// With --sites: also train with this method.

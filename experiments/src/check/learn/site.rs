@@ -15,6 +15,7 @@ const ROWS_MIN: usize = 12;
 const DRAWS_MAX: usize = 200;
 
 /// What a site's rows are drawn from, besides their [`Table`].
+#[derive(Clone)]
 pub(super) struct Site {
     pub(super) rows: usize,
     /// Its labels, if it lacks some.

@@ -7,6 +7,7 @@ use anyhow::{Context, Result, ensure};
 use ndarray::{Axis, concatenate};
 use rumormill::base::sample::KeyedRng;
 use rumormill::base::time::Time;
+use rumormill::data::balance::{Balance, class_counts};
 use rumormill::data::founders::Founder;
 use rumormill::data::source::{Content, DataSource};
 use rumormill::data::{Dataset, Features, Table as Rows};
@@ -43,6 +44,7 @@ const FRESH_ROWS: usize = 2000;
 const OWN_FRESH_ROWS: usize = 500;
 
 /// The sites of a seed, with the run that they make.
+#[derive(Clone)]
 struct Sites {
     seed: u64,
     sites: Vec<Site>,
@@ -81,9 +83,7 @@ pub(super) fn row(seed: u64, args: &LearnArgs) -> Result<Row> {
     let score = TableModel::new(&run.spec, Arc::clone(pooled))?
         .quality(&model, Split::Test, &mut Scratch::default())
         .accuracy;
-    let mut in_one_place = Prepared { dataset: Arc::clone(pooled), ..run.clone() };
-    in_one_place.task.population = pooled.train.rows();
-    let trained = reference::train(&in_one_place, Gradient::Backprop, gradients)?;
+    let trained = sites.reference(gradients)?;
     let reference = sites.score(&trained, pooled)?;
     let fared = sites.fared(&probes, &model, &trained)?;
     let is_spsa = run.manifest.spsa.is_some();
@@ -181,6 +181,28 @@ impl Sites {
         Ok(Sites { seed, sites, run, own, judged, pooled })
     }
 
+    /// The parameters that the pooled rows lead to. Probes learn less than exact `gradients`, so with
+    /// SPSA, they are those of the same run in which each site has the rows of all.
+    fn reference(&self, gradients: u64) -> Result<Vec<f32>> {
+        if self.run.manifest.spsa.is_none() {
+            let mut in_one_place =
+                Prepared { dataset: Arc::clone(&self.pooled), ..self.run.clone() };
+            in_one_place.task.population = self.pooled.train.rows();
+            return reference::train(&in_one_place, Gradient::Backprop, gradients);
+        }
+        let mut alike = self.clone();
+        alike.own.fill(Arc::clone(&self.pooled));
+        let Dataset { train, classes, .. } = &*self.pooled;
+        let counts = match *classes > 1 {
+            true => class_counts(train.labels.iter().copied(), *classes),
+            false => vec![train.rows() as u64],
+        };
+        if let Some(balance) = &mut alike.run.manifest.balance {
+            *balance = Balance::new(&vec![counts; self.own.len()]);
+        }
+        Ok(alike.simulate(None)?.model.to_vec())
+    }
+
     /// Trains on links like those between homes.
     fn simulate(&self, liar: Option<FaultKind>) -> Result<Ended> {
         let (run, rng) = (&self.run, &mut KeyedRng::from_seed("rumormill v21 sites", self.seed, 1));
@@ -226,7 +248,7 @@ impl Sites {
             ensure!(protocol.is_finished(), "node {index} is not through: {}", protocol.missing());
             ensure!(network.trainer.state(index) == network.trainer.state(0), "the models differ");
             let stats = protocol.stats();
-            // The reference has an exact gradient for each record of SPSA.
+            // A record of SPSA stands for a gradient.
             let records = run.manifest.spsa.map(|_| protocol.training().round().0);
             gradients += records.unwrap_or(stats.backward);
             if plan.lies[index].is_none() {
@@ -262,7 +284,7 @@ impl Sites {
             let rows = &self.judged[site];
             let points_below =
                 100.0 * (self.score(reference, rows)? - self.score(&common, rows)?);
-            Ok(Fared { site, probes, points_below })
+            Ok(Fared { site, rows: self.sites[site].rows, probes, points_below })
         };
         probes.iter().map(of_site).collect()
     }

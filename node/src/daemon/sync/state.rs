@@ -71,8 +71,9 @@ pub(crate) struct StateSync {
     pub(crate) layout: Layout,
     /// The download of the model with which the node begins anew.
     pub(crate) fetch: Option<Fetch>,
-    /// Number of downloads since the node's start.
-    pub(super) fetches: u32,
+    /// Since when the node has been fetching models without catching up, and whether the user knows.
+    pub(super) fetching_since: Option<Instant>,
+    pub(super) has_warned: bool,
     /// The run that this node follows, and the download of its base model.
     pub(super) following: Option<(Manifest, Fetch)>,
     pub(crate) next: Option<Arc<Next>>,
@@ -109,7 +110,8 @@ impl StateSync {
             certified_then: certified,
             layout,
             fetch: None,
-            fetches: 0,
+            fetching_since: None,
+            has_warned: false,
             following: None,
             next: None,
             digests,

@@ -358,12 +358,17 @@ impl Objective for TableModel {
         }
     }
 
-    fn with_logit_offsets(&self, offsets: Vec<f32>) -> Option<Arc<dyn Objective>> {
+    /// The penalty was chosen for rows as they come, so it grows with the loss.
+    fn balanced(&self, offsets: Vec<f32>, gain: f64) -> Option<Arc<dyn Objective>> {
         let offsets = match (&self.spec, &offsets[..]) {
             (ModelSpec::Logistic { .. }, [first, second]) => vec![second - first],
             _ => offsets,
         };
-        Some(Arc::new(TableModel { output_offsets: Some(offsets), ..self.clone() }))
+        Some(Arc::new(TableModel {
+            output_offsets: Some(offsets),
+            l2: gain * self.l2,
+            ..self.clone()
+        }))
     }
 
     fn held_out_rows(&self) -> Option<usize> {
