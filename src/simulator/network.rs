@@ -465,4 +465,6 @@ mod direct;
 #[cfg(test)]
 mod released;
 #[cfg(test)]
+mod result;
+#[cfg(test)]
 mod tests;

@@ -352,6 +352,7 @@ fn mutate(bytes: &mut Vec<u8>, rng: &mut KeyedRng) {
 #[test]
 fn decoders_take_any_bytes_without_panic() {
     let mut seeds: Vec<Vec<u8>> = frames().iter().map(Frame::encode).collect();
+    seeds.push(super::protocol_25::result_frame().encode());
     seeds.extend(responses().iter().map(Response::encode));
     seeds.push(Request::History { from: 1 << 40 }.encode());
     for seed in 0..40_000 {

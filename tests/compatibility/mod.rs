@@ -6,4 +6,5 @@ pub(crate) mod golden;
 pub(crate) mod protocol_20;
 pub(crate) mod protocol_21;
 mod protocol_23;
+mod protocol_25;
 pub(crate) mod released;

@@ -2,6 +2,7 @@
 //! outcome. Tests with real nodes make the same claims through [`usually`](crate::support::usually).
 
 mod loss;
+mod members;
 mod own_rows;
 mod ratings;
 mod simulated;

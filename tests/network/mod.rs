@@ -1,6 +1,7 @@
 //! Nodes in separate processes: they join, lie, crash and lose their links.
 
 pub(crate) mod daemon;
+mod ending;
 pub(crate) mod fault;
 mod hosts;
 mod kubo;

@@ -3,6 +3,7 @@
 use std::time::Instant;
 
 use rumormill::base::id::NodeId;
+use rumormill::protocol::message::Request;
 use rumormill::protocol::{Entry, Event, Input, Output};
 use tracing::warn;
 
@@ -85,6 +86,7 @@ impl Daemon {
             }
             Output::Request { to, request } => return Ok(self.post(to, Parcel::Request(request))),
             Output::Skip { from, certified, model, handovers } => {
+                self.drop_download(from);
                 if !self.sync.download(
                     &self.protocol,
                     &mut self.network,
@@ -117,6 +119,18 @@ impl Daemon {
             Output::Event(event) => self.on_event(&event)?,
         }
         Ok(None)
+    }
+
+    /// Stops what is on its way from other neighbors than `source`, if a new download replaces one.
+    /// That would take most of a slow line, and only closing the connection stops it.
+    fn drop_download(&mut self, source: NodeId) {
+        let Some(replaced) = self.sync.fetch.take() else { return };
+        let asked = self.peers.requests.values();
+        let asked = asked.filter(|pending| matches!(pending.request, Request::History { .. }));
+        let senders = asked.map(|pending| pending.to).chain([replaced.from]);
+        for peer in senders.filter(|sender| *sender != source).filter_map(peer_of) {
+            self.network.disconnect(peer);
+        }
     }
 
     /// Sends a message as soon as everything that it follows from is written. If it cannot be sent, returns the input

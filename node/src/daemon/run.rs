@@ -161,7 +161,7 @@ impl Daemon {
             self.save_members();
         }
         self.sync.name_model_if_due(&self.protocol, &mut self.disk);
-        self.sync.warn_of_slow_line(&self.protocol);
+        self.reports.lag.follow(&self.protocol);
         self.sync.compact_if_due(&self.protocol, &mut self.disk);
         for node in self.peers.admit_waiting(&self.protocol) {
             self.link(node)?;

@@ -89,11 +89,14 @@ impl Attendance {
 
     /// The members that were away at that end, or have not reached it. Before it, there are none.
     pub(crate) fn lacking(&self, protocol: &Protocol) -> Vec<NodeId> {
-        if self.at_end.is_empty() {
+        let has_scripts = protocol.manifest().has_scripts();
+        // A node that has fetched the result has not seen the end itself.
+        let has_fetched = protocol.deciding().chain.built_on().0 == protocol.certified();
+        if self.at_end.is_empty() || (has_fetched && !has_scripts) {
             return Vec::new();
         }
         let mut behind = BTreeSet::<&NodeId>::new();
-        if !protocol.manifest().has_scripts() {
+        if !has_scripts {
             let neighbors = protocol.neighbors();
             let late = neighbors.greeted().filter(|(_, theirs)| *theirs < protocol.certified());
             behind.extend(late.map(|(member, _)| member).chain(neighbors.cut_off()));

@@ -10,6 +10,7 @@ mod facts;
 pub mod findings;
 pub mod history;
 pub(crate) mod inspector;
+mod lag;
 pub(crate) mod measure;
 pub mod members;
 pub mod metrics;

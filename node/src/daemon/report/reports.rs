@@ -16,6 +16,7 @@ use tracing::{debug, info};
 use crate::daemon::peers::names::Names;
 use crate::daemon::report::findings::Told;
 use crate::daemon::report::history::History;
+use crate::daemon::report::lag::Lag;
 use crate::daemon::report::members::deciding;
 use crate::daemon::report::speed::Speed;
 use crate::daemon::report::steps::{StepCount, gradients};
@@ -53,6 +54,7 @@ pub(crate) struct Reports {
     /// The names of the model's classes, if it has any.
     pub(crate) class_names: Vec<String>,
     pub(crate) speed: Speed,
+    pub(crate) lag: Lag,
     /// Follows the defense, if the run allows injected faults.
     pub(crate) observer: Observer,
     /// A sentence about the faults that the graph of `local` tolerates.
@@ -104,6 +106,7 @@ impl Reports {
             history,
             class_names,
             speed: Speed::new(gradient_s),
+            lag: Lag::default(),
             convicted: BTreeSet::new(),
             told: Told::default(),
             progress,

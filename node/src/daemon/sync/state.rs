@@ -71,9 +71,8 @@ pub(crate) struct StateSync {
     pub(crate) layout: Layout,
     /// The download of the model with which the node begins anew.
     pub(crate) fetch: Option<Fetch>,
-    /// Since when the node has been fetching models without catching up, and whether the user knows.
-    pub(super) fetching_since: Option<Instant>,
-    pub(super) has_warned: bool,
+    /// Number of downloads since the node's start.
+    pub(super) fetches: u32,
     /// The run that this node follows, and the download of its base model.
     pub(super) following: Option<(Manifest, Fetch)>,
     pub(crate) next: Option<Arc<Next>>,
@@ -110,8 +109,7 @@ impl StateSync {
             certified_then: certified,
             layout,
             fetch: None,
-            fetching_since: None,
-            has_warned: false,
+            fetches: 0,
             following: None,
             next: None,
             digests,

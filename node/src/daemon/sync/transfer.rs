@@ -1,11 +1,11 @@
 //! Checkpoints and history on their way: what this node downloads, and what it reads for others.
 
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
 use libp2p::PeerId;
 use rumormill::base::id::{Height, NodeId};
-use rumormill::consensus::block::{MODEL_EVERY, ModelDigest};
+use rumormill::consensus::block::ModelDigest;
 use rumormill::consensus::header::Header;
 use rumormill::protocol::message::{Part, Response};
 use rumormill::protocol::{Entry, Protocol};
@@ -16,7 +16,7 @@ use crate::daemon::sync::download::{self, Fetch, Fetching};
 use crate::daemon::sync::state::{Checkpoints, DiskResult, Failed, Next, StateSync};
 use crate::net::{Network, RequestId, ResponseToken};
 use crate::storage::disk::Disk;
-use crate::storage::identity::{name_of, peer_of};
+use crate::storage::identity::name_of;
 impl StateSync {
     /// Begins to download a checkpoint that the voters have signed. Returns `false` if this node has no place for it.
     pub(crate) fn download(
@@ -41,32 +41,15 @@ impl StateSync {
         let Some(fetch) = Fetch::new(from, certified, model, handovers, len_max, dim) else {
             return false;
         };
-        // Only closing the connection stops an answer, which would take half of a slow line.
-        if let Some(replaced) = self.fetch.take().filter(|replaced| replaced.from != from) {
-            peer_of(replaced.from).into_iter().for_each(|peer| network.disconnect(peer));
-        }
         ask(self.fetch.insert(fetch.helped_by(others)), network);
-        self.fetching_since.get_or_insert_with(Instant::now);
-        true
-    }
-
-    /// Tells the user, once, if the run goes on faster than this node can fetch its models.
-    pub(crate) fn warn_of_slow_line(&mut self, protocol: &Protocol) {
-        let newest = protocol.neighbors().greeted().map(|(_, certified)| certified).max();
-        let Some(fetch) = &self.fetch else {
-            if newest <= Some(protocol.certified() + 1) {
-                self.fetching_since = None;
-            }
-            return;
-        };
-        let is_long = self.fetching_since.is_some_and(|since| since.elapsed() > FETCH_USUAL_MAX);
-        let is_outdated = newest > Some(fetch.certified.0 + MODEL_EVERY);
-        if is_long && is_outdated && !std::mem::replace(&mut self.has_warned, true) {
+        self.fetches += 1;
+        if self.fetches == FETCHES_USUAL_MAX + 1 && protocol.stats().slots == 0 {
             warn!(
-                "the run goes on faster than this node can fetch its models, so it computes nothing; this line may be too \
-                 slow for the run. A lower --gradient-rate on the other nodes slows the run down"
+                "the run goes on faster than this node can fetch its models; this line may be too slow for it. \
+                 A lower --gradient-rate on the other nodes slows the run down"
             );
         }
+        true
     }
 
     /// Handles a piece of a download, or an answer that came too late. Returns the download that has failed, if one has.
@@ -231,8 +214,8 @@ fn take(
     Some(progress)
 }
 
-/// The time in which a late node catches up by fetching models, unless its line is too slow.
-const FETCH_USUAL_MAX: Duration = Duration::from_secs(10);
+/// Number of models that a late node fetches before it measures, unless its line is too slow.
+const FETCHES_USUAL_MAX: u32 = 2;
 
 /// Maximum number of bytes of history in one answer. It is well below the network's limit.
 const HISTORY_BYTES: usize = 1 << 19;

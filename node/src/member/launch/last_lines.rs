@@ -15,6 +15,9 @@ use crate::member::options::Options;
 use crate::member::save::report_failure;
 use crate::storage::file::command_for;
 
+/// A member of SPSA is told if more than one in this number of its probes came too late.
+const LATE_PART: u64 = 5;
+
 /// Prints the last lines, and returns the exit code.
 pub(super) fn finish(
     args: &Options,
@@ -35,6 +38,13 @@ pub(super) fn finish(
         for member in &line.hardly_counted {
             let you = if member.node == line.peer_id { " (you)" } else { "" };
             say!("warning: {}", member.hardly_counted(&(member.label() + you)));
+        }
+        if run.spsa.is_some() && LATE_PART * line.dropped > line.probes.max(1) {
+            say!(
+                "warning: {:.0} % of this member's probes came too late to count, because its machine is too slow or its link \
+                 too long for the others' rounds; a lower --gradient-rate on the other nodes slows the run down",
+                100.0 * (line.dropped as f64 / line.probes as f64).min(1.0)
+            );
         }
         line.of_classes().iter().for_each(|text| say!("warning: {text}"));
     }

@@ -7,7 +7,7 @@
 //! * With private rows, a round also waits for each member. Otherwise, the fastest members would choose
 //!   what the model learns.
 //!
-//! That time is the one without a cache. A member with few rows soon has all their hidden states, and
+//! With private rows, that time is the one without a cache. A member with few rows soon has all their hidden states, and
 //! is then a hundred times as fast as an equal machine with many rows.
 
 use super::ProjectedTraining;
@@ -116,7 +116,11 @@ impl ProjectedTraining {
         let links = neighbors.link_times();
         // The rounds of a tiny model last as long as their exchanges.
         let exchange_s = links.mean_s + 1.0 / EDGE_RATE_MAX;
-        let own_s = prober.uncached_record_s().map(|record_s| record_s + clock_wait_s);
+        let record_s = match run.rules.manifest.data_mode {
+            DataMode::Private => prober.uncached_record_s(),
+            DataMode::Public => prober.mean_record_s(),
+        };
+        let own_s = record_s.map(|record_s| record_s + clock_wait_s);
         // A follower times nothing.
         let round_s = own_s.or(run.follows.then_some(self.closing.pace_s).flatten());
         awaiting.round_s = round_s.map(|round_s| round_s.max(exchange_s));
