@@ -30,8 +30,8 @@ const FREE_BYTES: usize = 2048;
 /// room for such a height.
 const JOINED_HEIGHT_BYTES: usize = 1 << 19;
 
-/// A height waits for a distant member, so its rounds cannot be more frequent than this.
-const ROUNDS_PER_ROUND_TRIP: f64 = 3.0;
+/// A height waits for a distant member. With more rounds in its round trip, all would often be idle.
+const ROUNDS_PER_ROUND_TRIP: f64 = 5.0;
 
 /// The largest factor of a probe's rows.
 const ROW_FACTOR_MAX: u8 = 4;
@@ -102,9 +102,10 @@ impl RoundSize {
         let by_speed = ROUND_S.max(links.shortest_s) / probe.shortest_s;
         let probes = by_speed.min(by_links);
         let waiting_s = if by_links < present { links.mean_s } else { links.shortest_s };
-        let waiting_s = waiting_s.max(links.farthest_s / ROUNDS_PER_ROUND_TRIP);
         // More rows are worth only time that would be idle, also on a busy machine.
-        let row_factor = waiting_s / (present * probe.mean_s);
+        let record_s = present * probe.mean_s;
+        let for_farthest = (links.farthest_s / ROUNDS_PER_ROUND_TRIP / record_s).ceil();
+        let row_factor = (waiting_s / record_s).max(for_farthest);
         RoundSize { probes: (probes as u16).max(1), row_factor: (row_factor as u8).max(1) }
     }
 

@@ -51,7 +51,8 @@ fn a_node_shows_its_run_to_its_own_machine_only() {
     assert!(view["points"][0]["eval/loss"].as_f64().unwrap() > 0.0, "{view}");
     let (_, metrics) = get(&port, "/metrics", &format!("node1.lan:{port}"));
     assert!(metrics.contains("rumormill_accuracy 0."), "{metrics}");
-    for name in offered("metrics") {
+    // This one exists only while a member is left out. `metrics.rs` tests it.
+    for name in offered("metrics").iter().filter(|name| *name != "rumormill_member_left_out") {
         assert!(metrics.contains(&format!("# TYPE {name} ")), "{name}: {metrics}");
     }
     for route in offered("routes") {

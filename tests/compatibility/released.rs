@@ -415,7 +415,9 @@ fn an_old_regression_keeps_its_base_model() {
 #[test]
 #[ignore = "longer: takes a few seconds"]
 fn every_released_flag_is_there() {
-    for (command, flags) in interfaces().iter().flat_map(|all| all["flags"].as_object().unwrap()) {
+    // Release 0.7.0 has added no flags.
+    for (command, flags) in interfaces().iter().filter_map(|all| all["flags"].as_object()).flatten()
+    {
         let words = command.split(' ').filter(|word| *word != "rumormill");
         let help = run(&words.chain(["--help"]).collect::<Vec<_>>());
         assert_eq!(help.code, 0, "{command}: {help:?}");

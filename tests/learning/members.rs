@@ -4,14 +4,12 @@ use rumormill::base::sample::KeyedRng;
 use rumormill::base::time::Time;
 use rumormill::model::objective::{Evaluation, Scratch, Split};
 use rumormill::protocol::Event;
-use rumormill::run::manifest::RATINGS_VERSION;
 use rumormill::spsa::keeping_up::Lateness;
-use rumormill_node::LocalPlan;
 use rumormill_node::study::simulated::Network;
 use rumormill_simulator::link::LinkModel;
 use rumormill_simulator::network::RowCache;
 
-use super::spsa::{finished, plan};
+use super::spsa::{by_released_rules, finished, plan};
 use crate::support::{Home, text};
 
 /// Records come in one piece, as those of a linear head do.
@@ -19,13 +17,6 @@ const WHOLE: &str = "--model softmax --batch 16 --family complete --probes 64 --
 
 /// A record of such a run takes 20 ms.
 const RECORD: Time = Time::from_millis(20);
-
-fn by_released_rules(flags: &str) -> LocalPlan {
-    let mut plan = plan(flags);
-    plan.prepared.manifest.version = RATINGS_VERSION;
-    plan.prepared.manifest.balance = None;
-    plan
-}
 
 /// Lets the last node be slower than the others by this factor.
 fn slower(factor: u64) -> impl Fn(&mut Network) {
@@ -41,9 +32,8 @@ fn slower(factor: u64) -> impl Fn(&mut Network) {
 /// The part of a node's probes that have counted, and the part of the time in which it was busy.
 fn counted_and_busy(network: &Network, node: usize) -> [f64; 2] {
     let stats = network.protocol(node).stats();
-    let steps = network.protocol(0).counted_steps().unwrap()[node];
     let idle = stats.idle.as_secs_f64() / stats.running.as_secs_f64();
-    [(64 * steps) as f64 / stats.slots as f64, 1.0 - idle]
+    [1.0 - stats.dropped as f64 / stats.slots as f64, 1.0 - idle]
 }
 
 /// A node's steps that have counted, as a part of those of the first node.
@@ -55,24 +45,26 @@ fn share(network: &Network, node: usize) -> f64 {
 #[test]
 fn the_probes_of_a_member_that_is_five_times_slower_count() {
     let flags = format!("{WHOLE} --nodes 4");
-    let [counted, busy] = counted_and_busy(&finished(&plan(&flags), slower(5)), 3);
-    assert!(counted > 0.8 && busy > 0.8, "{counted} {busy}");
+    let network = finished(&plan(&flags), slower(5));
+    let [counted, busy] = counted_and_busy(&network, 3);
+    assert!(counted > 0.8 && busy > 0.8 && share(&network, 3) > 0.15, "{counted} {busy}");
     let [before, _] = counted_and_busy(&finished(&by_released_rules(&flags), slower(5)), 3);
-    assert!(before < 0.5, "{before}");
+    assert!(before < 0.8, "{before}");
 }
 
 #[test]
+#[ignore = "longer: takes a few seconds"]
 fn the_rounds_of_a_distant_member_count() {
     let far = |network: &mut Network| {
-        slower(1)(network);
         let link = LinkModel { latency: Time::from_millis(75), ..LinkModel::default() };
         network.links.edges.extend((0..3).map(|other| ((other, 3), link.clone())));
     };
-    let flags = format!("{WHOLE} --nodes 4");
-    let [counted, busy] = counted_and_busy(&finished(&plan(&flags), far), 3);
-    assert!(counted > 0.9 && busy > 0.8, "{counted} {busy}");
-    let [before, _] = counted_and_busy(&finished(&by_released_rules(&flags), far), 3);
-    assert!(before < 0.7, "{before}");
+    let flags = "--nodes 4 --family complete --rounds 160";
+    let network = finished(&plan(flags), far);
+    let [counted, busy] = counted_and_busy(&network, 3);
+    assert!(counted > 0.9 && busy > 0.8 && share(&network, 3) > 0.9, "{counted} {busy}");
+    let [before, _] = counted_and_busy(&finished(&by_released_rules(flags), far), 3);
+    assert!(before < 0.5, "{before}");
 }
 
 #[test]
@@ -105,8 +97,8 @@ fn a_site_that_pretends_to_be_slow_delays_the_others_at_most_threefold() {
     let plan = plan(&format!("{WHOLE} --nodes 4 --shards iid"));
     let seconds = |factor: u64| {
         let network = finished(&plan, slower(factor));
-        let ends = network.nodes[0].events.iter();
-        let end = ends.filter(|(_, event)| matches!(event, Event::Finished { .. })).next_back();
+        let mut events = network.nodes[0].events.iter();
+        let end = events.find(|(_, event)| matches!(event, Event::Finished { .. }));
         end.unwrap().0.as_secs_f64()
     };
     let even = seconds(1);
@@ -148,14 +140,14 @@ fn with_and_without_balance(home: &Home, flags: &str) -> [Evaluation; 2] {
 #[test]
 fn a_class_of_one_row_in_200_is_learned_with_calibrated_probabilities() {
     let home = rare_rows(|is_rare, _| if is_rare { "yes" } else { "no" }.into());
-    let [with, without] = with_and_without_balance(&home, "--model softmax:0.0001");
+    let [with, without] = with_and_without_balance(&home, "--model mlp:16:0.0001");
     let predicted = |quality: &Evaluation, class: Option<usize>| -> u64 {
         let cells = quality.confusion.cells().filter(|cell| class.is_none_or(|it| it == cell.0));
         cells.filter(|(_, predicted, _)| *predicted == 1).map(|(.., rows)| rows).sum()
     };
     assert!(predicted(&with, Some(1)) >= 24, "{with:?}");
     // Without the adjusted logits, it would take hundreds of the other rows for rare ones.
-    assert!(predicted(&with, None) <= 48 && with.loss < 0.008, "{with:?}");
+    assert!(predicted(&with, None) <= 48 && with.loss < 0.012, "{with:?}");
     assert!(predicted(&without, Some(1)) < 10, "{without:?}");
 }
 

@@ -8,6 +8,7 @@ use rumormill::model::objective::{
 };
 use rumormill::model::params::{End, State};
 use rumormill::protocol::Entry;
+use rumormill::run::manifest::RATINGS_VERSION;
 use rumormill_node::LocalPlan;
 use rumormill_node::study::simulated::{Network, id, network};
 use rumormill_simulator::network::Action;
@@ -21,6 +22,14 @@ const LINEAR: &str = "--model softmax --batch 64";
 pub(super) fn plan(flags: &str) -> LocalPlan {
     let words = Vec::from_iter(format!("--method spsa {flags}").split(' ').map(String::from));
     LocalPlan::from_flags(&words, id, &[]).expect(flags)
+}
+
+/// The same plan with the rules of release 0.7.0.
+pub(super) fn by_released_rules(flags: &str) -> LocalPlan {
+    let mut plan = plan(flags);
+    plan.prepared.manifest.version = RATINGS_VERSION;
+    plan.prepared.manifest.balance = None;
+    plan
 }
 
 /// Runs a plan after a `change` of its network. The honest nodes must end with one model.
@@ -176,10 +185,13 @@ fn a_member_that_becomes_slow_sends_short_records_that_count_and_delays_no_other
         accuracy(&uneven),
         accuracy(&even)
     );
+    let lengths = [4, 0].map(|node| last_record(&uneven, node));
+    assert!(lengths[0] < lengths[1] / 2, "{lengths:?}");
+    // Its short records add up to whole ones.
     let counted = uneven.protocol(0).counted_steps().unwrap();
-    let lengths = [4, 0].map(|node| uneven.protocol(node).stats().slots / counted[node].max(1));
-    assert!(lengths[0] < lengths[1] / 2, "{lengths:?} {counted:?}");
-    assert!(counted[4] > 24, "{counted:?}");
+    assert!(counted[4] >= counted[0] / 10, "{counted:?}");
+    let stats = uneven.protocol(4).stats();
+    assert!(5 * stats.dropped < stats.slots, "{stats:?}");
 }
 
 #[test]

@@ -42,7 +42,7 @@ fn a_site_that_is_away_is_named_to_all_and_gets_the_model_from_a_node_that_stays
     pair[1].wait_for("the run is finished");
     pair.iter().for_each(|node| node.signal("INT"));
     all_identical(pair);
-    let verified = run(&["verify", "--data-dir", text(&folder.path().join("d"))]);
+    let verified = run(&["verify", text(&folder.path().join("d"))]);
     assert_eq!(verified.code, 0, "{verified:#?}");
 }
 

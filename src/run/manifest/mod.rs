@@ -644,6 +644,6 @@ mod tests {
     fn only_released_versions_and_the_present_one_are_accepted() {
         let accepts =
             |version: &u16| Manifest { version: *version, ..Manifest::template() }.check().is_ok();
-        assert_eq!(Vec::from_iter((0..30).filter(accepts)), [15, 19, 20, 21, 22, 23, 24]);
+        assert_eq!(Vec::from_iter((0..30).filter(accepts)), [15, 19, 20, 21, 22, 23, 24, 25]);
     }
 }

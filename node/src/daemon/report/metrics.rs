@@ -194,4 +194,17 @@ mod tests {
         }
         assert!(!page.contains("member_trust{"), "{page}");
     }
+
+    #[test]
+    fn a_member_that_is_left_out_has_a_metric_with_the_cause() {
+        let member = r#"{"node": "a", "connected": true, "suspected": false, "reason": "it lies"}"#;
+        let mut registry = Registry::with_prefix("rumormill");
+        register_members(&mut registry, &[serde_json::from_str(member).unwrap()]);
+        let mut page = String::new();
+        encode(&mut page, &registry).unwrap();
+        assert!(
+            page.contains(r#"rumormill_member_left_out{member="a",cause="it lies"} 1"#),
+            "{page}"
+        );
+    }
 }
