@@ -128,6 +128,7 @@ impl Protocol {
         }
         let is_first = !self.neighbors.has_exchanged(&from);
         self.neighbors.hear(&self.deciding, from, &exchange, now, out);
+        self.resend_result(from, out);
         if let Err(offence) = self.take_statements(from, exchange, segments, are_checked, now, out)
         {
             self.offend(from, offence, out);

@@ -165,7 +165,10 @@ impl Protocol {
             }
             Input::Frame { from, bytes } => self.on_frame(from, &bytes, now, out),
             Input::Passed { from, frame } => self.on_passed(from, frame, now, out),
-            Input::NotSent(peer) => self.neighbors.not_sent(peer),
+            Input::NotSent(peer) => {
+                self.results.note_not_sent(peer);
+                self.neighbors.not_sent(peer);
+            }
             Input::Trained(ref trained) => {
                 if let Some(record) =
                     trained.record.clone().filter(|_| trained.round.0 == self.certified())

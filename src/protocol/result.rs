@@ -1,7 +1,7 @@
 //! The [signed result](crate::consensus::result) of a run: finished nodes collect its signatures, and a
 //! node that is behind skips to it.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use super::message::Frame;
 use super::{CatchUp, Offence, Output, Protocol};
@@ -23,6 +23,8 @@ pub(super) struct Results {
     due: Option<Time>,
     /// The neighbor from which the caller is fetching the result.
     source: Option<NodeId>,
+    /// The neighbors whose full queues may have dropped this node's result.
+    unsent: BTreeSet<NodeId>,
 }
 
 #[derive(Debug)]
@@ -45,10 +47,30 @@ impl Results {
 
     pub(super) fn disconnect(&mut self, peer: &NodeId) {
         self.offers.remove(peer);
+        self.unsent.remove(peer);
+    }
+
+    /// Notes that a frame to a neighbor was dropped.
+    pub(super) fn note_not_sent(&mut self, peer: NodeId) {
+        if self.own.is_some() {
+            self.unsent.insert(peer);
+        }
     }
 }
 
 impl Protocol {
+    /// Whether the model that the caller was asked to fetch is the run's result.
+    pub fn is_fetching_result(&self) -> bool {
+        self.results.source.is_some()
+    }
+
+    /// Sends the result again to a neighbor that has spoken, if it may have been dropped.
+    pub(super) fn resend_result(&mut self, to: NodeId, out: &mut Vec<Output>) {
+        if self.results.unsent.remove(&to) {
+            self.send_result(to, out);
+        }
+    }
+
     /// Signs the digest of this node's final model, if it votes, and tells its neighbors.
     pub(super) fn tell_result(&mut self, model: ModelDigest, out: &mut Vec<Output>) {
         if !self.is_finished() || !self.manifest().signs_result() {
@@ -195,16 +217,12 @@ impl Protocol {
         if self.is_finished() {
             self.results.offers.clear();
         }
-        if self.results.deadline().is_none_or(|due| now < due) {
-            return;
-        }
-        // The result would queue behind a download from the same neighbor.
-        let busy = self.deciding.sync.source();
-        let from = self.results.offers.keys().copied().min_by_key(|from| Some(*from) == busy);
-        if let Some((from, offer)) = from.and_then(|from| self.results.offers.remove_entry(&from)) {
-            let Offer { certified, model, handovers } = offer;
+        if self.results.deadline().is_some_and(|due| due <= now)
+            && let Some((from, Offer { certified, model, handovers })) =
+                self.results.offers.pop_first()
+        {
             self.results.source = Some(from);
-            self.deciding.sync.begin_fetching(from);
+            self.deciding.sync.begin_fetching();
             out.push(Output::Skip { from, certified, model, handovers });
         }
     }

@@ -103,9 +103,9 @@ impl RoundSize {
         let probes = by_speed.min(by_links);
         let waiting_s = if by_links < present { links.mean_s } else { links.shortest_s };
         // More rows are worth only time that would be idle, also on a busy machine.
-        let record_s = present * probe.mean_s;
-        let for_farthest = (links.farthest_s / ROUNDS_PER_ROUND_TRIP / record_s).ceil();
-        let row_factor = (waiting_s / record_s).max(for_farthest);
+        let for_waiting = waiting_s / (present * probe.mean_s);
+        let for_farthest = links.farthest_s / ROUNDS_PER_ROUND_TRIP / (present * probe.shortest_s);
+        let row_factor = for_waiting.max(for_farthest.ceil());
         RoundSize { probes: (probes as u16).max(1), row_factor: (row_factor as u8).max(1) }
     }
 

@@ -140,7 +140,7 @@ fn with_and_without_balance(home: &Home, flags: &str) -> [Evaluation; 2] {
 #[test]
 fn a_class_of_one_row_in_200_is_learned_with_calibrated_probabilities() {
     let home = rare_rows(|is_rare, _| if is_rare { "yes" } else { "no" }.into());
-    let [with, without] = with_and_without_balance(&home, "--model mlp:16:0.0001");
+    let [with, without] = with_and_without_balance(&home, "--model mlp:16:0.0001 --batch 64");
     let predicted = |quality: &Evaluation, class: Option<usize>| -> u64 {
         let cells = quality.confusion.cells().filter(|cell| class.is_none_or(|it| it == cell.0));
         cells.filter(|(_, predicted, _)| *predicted == 1).map(|(.., rows)| rows).sum()

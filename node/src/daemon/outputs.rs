@@ -5,14 +5,14 @@ use std::time::Instant;
 use rumormill::base::id::NodeId;
 use rumormill::protocol::message::Request;
 use rumormill::protocol::{Entry, Event, Input, Output};
-use tracing::warn;
+use tracing::{debug, warn};
 
 use crate::daemon::error::DaemonError;
 use crate::daemon::peers::Pending;
 use crate::daemon::state::Daemon;
 use crate::daemon::sync::DiskResult;
 use crate::storage::disk::{Full, Parcel};
-use crate::storage::identity::peer_of;
+use crate::storage::identity::{name_of, peer_of};
 use rumormill::learner::script::ScriptEvent;
 impl Daemon {
     /// Passes an event to the protocol, and carries out its outputs.
@@ -86,7 +86,10 @@ impl Daemon {
             }
             Output::Request { to, request } => return Ok(self.post(to, Parcel::Request(request))),
             Output::Skip { from, certified, model, handovers } => {
-                self.drop_download(from);
+                debug!(from = name_of(&from), certified = certified.0, "fetches a model");
+                if self.protocol.is_fetching_result() && !self.clear_line(from) {
+                    return Ok(Some(Input::SyncFailed { from }));
+                }
                 if !self.sync.download(
                     &self.protocol,
                     &mut self.network,
@@ -121,16 +124,21 @@ impl Daemon {
         Ok(None)
     }
 
-    /// Stops what is on its way from other neighbors than `source`, if a new download replaces one.
-    /// That would take most of a slow line, and only closing the connection stops it.
-    fn drop_download(&mut self, source: NodeId) {
-        let Some(replaced) = self.sync.fetch.take() else { return };
+    /// Stops the history and the models that are on their way, once the run's result has replaced
+    /// them. They would hold it up on a slow line, and only closing their connections stops them.
+    /// Returns whether the result's `source` is still connected.
+    fn clear_line(&mut self, source: NodeId) -> bool {
+        if std::mem::replace(&mut self.sync.has_cleared_line, true) {
+            return true;
+        }
         let asked = self.peers.requests.values();
         let asked = asked.filter(|pending| matches!(pending.request, Request::History { .. }));
-        let senders = asked.map(|pending| pending.to).chain([replaced.from]);
-        for peer in senders.filter(|sender| *sender != source).filter_map(peer_of) {
+        let mut senders = Vec::from_iter(asked.map(|pending| pending.to));
+        senders.extend(self.sync.fetch.take().map(|fetch| fetch.from));
+        for peer in senders.iter().copied().filter_map(peer_of) {
             self.network.disconnect(peer);
         }
+        !senders.contains(&source)
     }
 
     /// Sends a message as soon as everything that it follows from is written. If it cannot be sent, returns the input

@@ -51,8 +51,8 @@ pub struct StateSync {
     waited: u64,
     /// How far headers have led beyond this node's history.
     route: Option<Route>,
-    /// The neighbor from which the caller is fetching a model.
-    source: Option<NodeId>,
+    /// Whether the caller is fetching a model.
+    is_fetching: bool,
 }
 
 /// The headers that this node has followed beyond its history.
@@ -82,22 +82,17 @@ impl StateSync {
 
     /// Whether the caller is fetching a model with which this node begins anew.
     pub(in crate::protocol) fn is_fetching(&self) -> bool {
-        self.source.is_some()
-    }
-
-    /// The neighbor from which it does so.
-    pub(in crate::protocol) fn source(&self) -> Option<NodeId> {
-        self.source
+        self.is_fetching
     }
 
     /// Notes that the caller was asked to fetch the run's result.
-    pub(in crate::protocol) fn begin_fetching(&mut self, from: NodeId) {
-        self.source = Some(from);
+    pub(in crate::protocol) fn begin_fetching(&mut self) {
+        self.is_fetching = true;
     }
 
     /// Notes that the model could not be fetched.
     pub(in crate::protocol) fn end_fetching(&mut self) {
-        self.source = None;
+        self.is_fetching = false;
     }
 
     /// Notes the [digest](crate::consensus::block::model_digest) of the model after `certified` heights with this chain. This node's
@@ -274,7 +269,7 @@ impl StateSync {
         if let Some((certified, model)) = model {
             let beyond = route.headers.iter().filter(|header| header.height < certified).cloned();
             let handovers = self.handovers.iter().cloned().chain(beyond).collect();
-            self.source = Some(from);
+            self.is_fetching = true;
             out.push(Output::Skip { from, certified: Height(certified), model, handovers });
         }
         let next = route.trust.height().0;

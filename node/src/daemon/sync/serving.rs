@@ -22,6 +22,8 @@ pub(crate) struct Serving {
     arrivals: BTreeMap<NodeId, Instant>,
     /// When this node first asked whether it must stay.
     finished_at: Option<Instant>,
+    /// When it last had to.
+    needed_at: Option<Instant>,
 }
 
 impl Serving {
@@ -47,17 +49,25 @@ impl Serving {
         }
         let behind =
             protocol.neighbors().greeted().filter(|(_, theirs)| *theirs < protocol.certified());
-        self.time_left_for(behind.map(|(member, _)| member), now)
+        let is_one_cut_off = protocol.neighbors().cut_off().next().is_some();
+        self.time_left_for(behind.map(|(member, _)| member), is_one_cut_off, now)
     }
 
     fn time_left_for<'a>(
         &mut self,
         behind: impl Iterator<Item = &'a NodeId>,
+        is_one_cut_off: bool,
         now: Instant,
     ) -> Option<Duration> {
         let limit = *self.finished_at.get_or_insert(now) + STAY_MAX;
-        let last = *behind.filter_map(|member| self.arrivals.get(member)).max()?;
-        (now < limit.min(last + NEXT_REQUEST)).then(|| limit - now)
+        let mut arrivals = behind.filter_map(|member| self.arrivals.get(member));
+        let is_needed = arrivals.any(|arrival| now < *arrival + NEXT_REQUEST);
+        if is_needed {
+            self.needed_at = Some(now);
+        }
+        // A member closes its connection to stop a download, and comes back for the result.
+        let may_return = is_one_cut_off && self.needed_at.is_some_and(|at| now < at + NEXT_REQUEST);
+        (now < limit && (is_needed || may_return)).then(|| limit - now)
     }
 }
 
@@ -72,12 +82,15 @@ mod tests {
         let at = |seconds: u64| start + Duration::from_secs(seconds);
         let mut serving = Serving::default();
         let stays = |serving: &mut Serving, seconds: u64| {
-            serving.time_left_for([member].iter(), at(seconds)).is_some()
+            serving.time_left_for([member].iter(), false, at(seconds)).is_some()
         };
         assert!(!stays(&mut serving, 0));
         serving.add(member, 400_000, start);
         assert!(stays(&mut serving, 109) && !stays(&mut serving, 111));
-        assert_eq!(serving.time_left_for([NodeId([2; 32])].iter(), at(50)), None);
+        let mut without_it = |is_cut_off: bool, seconds: u64| {
+            serving.time_left_for([].iter(), is_cut_off, at(seconds)).is_some()
+        };
+        assert!(without_it(true, 118) && !without_it(false, 118) && !without_it(true, 120));
         serving.add(member, 400_000, at(590));
         assert!(stays(&mut serving, 599) && !stays(&mut serving, 600));
     }

@@ -73,6 +73,8 @@ pub(crate) struct StateSync {
     pub(crate) fetch: Option<Fetch>,
     /// Number of downloads since the node's start.
     pub(super) fetches: u32,
+    /// Whether it has closed connections to make way for the run's result. It does so only once.
+    pub(crate) has_cleared_line: bool,
     /// The run that this node follows, and the download of its base model.
     pub(super) following: Option<(Manifest, Fetch)>,
     pub(crate) next: Option<Arc<Next>>,
@@ -110,6 +112,7 @@ impl StateSync {
             layout,
             fetch: None,
             fetches: 0,
+            has_cleared_line: false,
             following: None,
             next: None,
             digests,
