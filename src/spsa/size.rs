@@ -104,7 +104,8 @@ impl RoundSize {
         let waiting_s = if by_links < present { links.mean_s } else { links.shortest_s };
         // More rows are worth only time that would be idle, also on a busy machine.
         let for_waiting = waiting_s / (present * probe.mean_s);
-        let for_farthest = links.farthest_s / ROUNDS_PER_ROUND_TRIP / (present * probe.shortest_s);
+        let farther_s = links.farthest_s - links.shortest_s;
+        let for_farthest = farther_s / ROUNDS_PER_ROUND_TRIP / (present * probe.shortest_s);
         let row_factor = for_waiting.max(for_farthest.ceil());
         RoundSize { probes: (probes as u16).max(1), row_factor: (row_factor as u8).max(1) }
     }
@@ -217,6 +218,16 @@ mod tests {
             1728,
         );
         assert_eq!(planned(Some(size), None), (1728, 128));
+    }
+
+    #[test]
+    fn one_distant_member_makes_the_others_take_more_rows() {
+        let probe = ProbeTimes { shortest_s: 5e-6, mean_s: 2.5e-5 };
+        let factor = |farthest_s: f64| {
+            let links = LinkTimes { shortest_s: 0.001, mean_s: 0.001, farthest_s };
+            RoundSize::proposed(probe, links, 1728).row_factor
+        };
+        assert_eq!([0.0, 0.002, 0.1].map(factor), [1, 1, 3]);
     }
 
     #[test]
