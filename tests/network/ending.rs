@@ -34,8 +34,11 @@ fn a_site_that_is_away_is_named_to_all_and_gets_the_model_from_a_node_that_stays
         let is_away = |member: &serde_json::Value| member["name"] == "d";
         assert!(named.as_array().is_some_and(|all| all.iter().any(is_away)), "{ended:#?}");
         assert!(ended.stderr.contains("the rows of d have hardly counted"), "{ended:#?}");
-        let hint = "d may lack the final model; `rumormill node --stay --data-dir";
-        assert!(ended.stderr.contains(hint), "{ended:#?}");
+        // It also names a member that was stopped before it had told of its end.
+        let hint = " may lack the final model; `rumormill node --stay --data-dir";
+        let lacking = ended.stderr.lines().find_map(|line| Some(line.split_once(hint)?.0));
+        let is_named = lacking.is_some_and(|all| all.split(", ").any(|name| name == "d"));
+        assert!(is_named, "{ended:#?}");
     }
 
     let pair = begin(&["a", "d"], &["--stay"]);
