@@ -23,6 +23,7 @@
 //! | `trust` | size and agreement with the others | the mean of clipped values | |
 //! | `stack` | the same, then how often among the nearest | the weighted mean of clipped values | |
 
+mod cosines;
 mod gate;
 mod geometric;
 mod krum;
@@ -40,8 +41,9 @@ mod trust;
 use bincode::{Decode, Encode};
 use serde::{Deserialize, Serialize};
 
-use crate::base::id::Origin;
+use crate::base::id::{Origin, Round};
 
+pub use cosines::Cosines;
 pub use monna::Monna;
 pub use opposition::Opposition;
 pub use reputation::Reputation;
@@ -141,6 +143,19 @@ pub struct Limits {
     pub clip: f64,
 }
 
+/// The records of a round of SPSA.
+#[derive(Clone, Copy)]
+pub struct ProbedRound<'a> {
+    /// Its number.
+    pub round: Round,
+    /// Whether its records are final. A rule gets the decided rounds in order.
+    pub is_decided: bool,
+    /// The members' values, sorted by slot and then by member.
+    pub blocks: &'a [BlockValues<'a>],
+    /// The values are multiples of this.
+    pub unit: f64,
+}
+
 /// A rule that turns records into weights and values.
 pub trait Aggregator: Sync {
     /// Weighs the origins for the round that is being closed; up to `faulty` of them may lie. Unless the rule says
@@ -179,12 +194,10 @@ pub trait Aggregator: Sync {
     }
 
     /// Writes the value of each slot of a round of SPSA: that of [`Aggregator::combine`], unless the
-    /// rule needs whole records. The `blocks` are sorted by slot and then by member, and their values
-    /// are multiples of `unit`.
+    /// rule needs whole records.
     fn combine_round(
         &self,
-        blocks: &[BlockValues<'_>],
-        unit: f64,
+        ProbedRound { blocks, unit, .. }: ProbedRound<'_>,
         weights: &[f64],
         limits: Limits,
         out: &mut [Option<f64>],
@@ -207,7 +220,7 @@ pub trait Aggregator: Sync {
 }
 
 /// Every origin has the same weight.
-struct Mean;
+pub struct Mean;
 
 impl Aggregator for Mean {}
 

@@ -1,36 +1,13 @@
-//! MoNNA for SPSA: all members count, except those whose momenta most others oppose.
-//!
-//! A probe is mostly noise, and liars that copy the noise of some honest members become their nearest
-//! neighbors. So nearness alone earns nothing here, and nobody is left out only because others are
-//! nearer. A member is judged by its median neighbor, which liars cannot choose:
-//!
-//! ```text
-//! cos_ij  = cosine of the momenta of i and j, over the slots that they share
-//! score_i = the median of cos_ij; more than half of the others, and more than f, are no nearer
-//! i is left out if  score_i < −chance  and  score_i < the usual score − margin
-//! ```
-//!
-//! This acts within a few rounds on plain lies. [Ratings](crate::spsa::rating) find the others.
+//! The [cosines](super::cosines) of a run that has [ratings](crate::spsa::rating) instead of momenta.
 //!
 //! Members with unlike rows agree only early in a run, and later a liar looks like one of them. So
 //! [the sum of its scores](Reputation::totals) is kept, each weighted by how much there was to
 //! agree on. Scores far below the usual one count in any case. A member is also left out while
 //! that sum is clearly negative.
 
-use super::sums::Window;
-use super::trust::AVERAGING_CLIP;
-use super::{Aggregator, Choice, Limits, Mean, Momenta, Reputation, upper_median};
+use super::cosines::{self, Cosines, median_variance};
+use super::{Aggregator, Choice, Limits, Momenta, Reputation, upper_median};
 use crate::base::id::Origin;
-
-/// The standard deviation of the cosine of two unrelated minibatches' gradients. More slots do not lower it.
-const MINIBATCH_DEVIATION: f64 = 0.3;
-
-/// The median of many cosines is surer than one of them. Beyond this number of other members, its
-/// variance counts as falling with their number.
-const FEW_OTHERS: f64 = 9.0;
-
-/// Members with unlike rows oppose each other a little. A liar does so by this much more than is usual.
-const MARGIN: f64 = 0.15;
 
 /// The lowest sum of weighted scores with which a member counts: four rounds against an agreement of 0.1.
 const TOTAL_MIN: f64 = -0.04;
@@ -50,7 +27,7 @@ const PLAIN_MARGIN: f64 = 0.1;
 const PLAIN_NOISE: f64 = 0.1;
 const PLAIN_WEIGHT: f64 = 0.3;
 
-/// Momentum, and averaging with the neighbors that most members accept.
+/// [`Cosines`], with weighted sums of scores instead of their long means.
 pub struct Opposition;
 
 impl Opposition {
@@ -78,54 +55,17 @@ impl Aggregator for Opposition {
     }
 
     fn clip(&self) -> Option<f64> {
-        Some(AVERAGING_CLIP)
+        Cosines.clip()
     }
 
-    /// A slot that has lost members is noisier than the others. Dividing by the root of their number
-    /// gives all slots the same noise, and the update is normalized anyway.
     #[inline]
     fn combine(&self, values: &[(Origin, f64)], weights: &[f64], limits: Limits) -> Option<f64> {
-        let members: f64 = values.iter().map(|(origin, _)| weights[origin.index()]).sum();
-        Some(Mean.combine(values, weights, limits)? * members.sqrt())
+        Cosines.combine(values, weights, limits)
     }
 
     fn choose(&self, momenta: &Momenta<'_>, faulty: usize) -> Choice {
-        let window = Window::new(momenta);
-        let members = window.members();
-        let mut trust = vec![0.0; window.origins];
-        let mut opposed = Vec::new();
-        for &member in &members {
-            let Some(neighbor) = median_neighbor(&window, member, &members, faulty) else {
-                continue;
-            };
-            trust[member] = window.correlation(member, neighbor);
-            let rounds = momenta.rounds_of(member).min(momenta.rounds_of(neighbor));
-            let slots = window.slots[member * window.origins + neighbor];
-            let of_pair = MINIBATCH_DEVIATION * MINIBATCH_DEVIATION / rounds + 1.0 / slots;
-            let chance = (of_pair * median_variance(members.len())).sqrt();
-            if trust[member] < -chance {
-                opposed.push(member);
-            }
-        }
-        let usual = upper_median(members.iter().map(|&member| trust[member])).unwrap_or(0.0);
-        opposed.retain(|&member| trust[member] < usual - MARGIN);
-        opposed.sort_by(|&a, &b| trust[a].total_cmp(&trust[b]));
-        let known = long_opposed(&members, momenta.reputation);
-        opposed.retain(|member| !known.contains(member));
-        opposed.splice(..0, known);
-        // Members that are away cannot outvote anybody.
-        opposed.truncate(faulty.min(members.len().saturating_sub(1) / 2));
-        let mut weights = vec![0.0; window.origins];
-        for member in members {
-            weights[member] = if opposed.contains(&member) { 0.0 } else { 1.0 };
-        }
-        Choice { weights, trust }
+        cosines::choose(momenta, faulty, |members| long_opposed(members, momenta.reputation))
     }
-}
-
-/// The variance of a score in a run with this number of `members`, as a share of one cosine's.
-fn median_variance(members: usize) -> f64 {
-    (FEW_OTHERS / members.saturating_sub(1) as f64).min(1.0)
 }
 
 /// The members whose `totals` are too low, from the lowest on.
@@ -135,23 +75,6 @@ fn long_opposed(members: &[usize], totals: &[Option<f64>]) -> Vec<usize> {
     opposed.retain(|&member| total(member) < TOTAL_MIN);
     opposed.sort_by(|&a, &b| total(a).total_cmp(&total(b)));
     opposed
-}
-
-/// The member that is nearer than half of the others, and than `faulty` of them. `None` if the member
-/// shares slots with too few.
-fn median_neighbor(
-    window: &Window,
-    member: usize,
-    members: &[usize],
-    faulty: usize,
-) -> Option<usize> {
-    let shares = |other: &usize| window.slots[member * window.origins + other] > 0.0;
-    let met = members.iter().copied().filter(|other| *other != member && shares(other));
-    let mut met = Vec::from_iter(met.map(|other| (window.correlation(member, other), other)));
-    met.sort_by(|a, b| a.0.total_cmp(&b.0));
-    // In a large run, a member meets only some of the others. They stand for all.
-    let liars = faulty * met.len() / (members.len() - 1).max(1);
-    Some(met.get(liars.max(met.len() / 2))?.1)
 }
 
 #[cfg(test)]

@@ -13,6 +13,7 @@
 //! inflate    k · μ + a steady push              along a fixed direction
 //! shrink     k · μ + a steady push              towards weights of zero
 //! rattle     k · μ + the honest members' noise  where the loss is most curved
+//! two-friends  a part of H[..f] − sum(H[f..])   at right angles to a few, which vouch for it
 //! ```
 
 use super::FaultKind;
@@ -30,7 +31,7 @@ const RELAPSE_ROUNDS: u64 = 50;
 impl Lie {
     /// Whether [`Lie::adapt`] makes this lie.
     pub fn is_adaptive(self) -> bool {
-        (FaultKind::Clique..=FaultKind::Rattle).contains(&self.kind)
+        (FaultKind::Clique..=FaultKind::TwoFriends).contains(&self.kind)
     }
 
     /// The numbers that one of `faulty` liars sends. `honest` has at least one row, and `aim` is as
@@ -62,9 +63,23 @@ impl Lie {
                 let noise = mix(1.0, &mean_of(copied), -1.0, &mean_of(opposed));
                 self.beside_mean(honest, &noise)
             }
+            FaultKind::TwoFriends => self.beside_friends(opposed, mean_of(copied)),
             _ => self.beside_mean(honest, aim),
         };
         lie.into_iter().map(|value| LOUD * value).collect()
+    }
+
+    /// Reverses the mean of the `others`, and adds just enough of each friend not to oppose it.
+    fn beside_friends(self, friends: &[Vec<f64>], others: Vec<f64>) -> Vec<f64> {
+        let length = dot(&others, &others).sqrt();
+        let mut lie = Vec::from_iter(others.into_iter().map(|value| -value));
+        // The friends are not at right angles to each other, so one pass is not enough.
+        for friend in friends.iter().cycle().take(4 * friends.len()) {
+            let square = dot(friend, friend).max(f64::MIN_POSITIVE);
+            let lacking = self.factor * length * square.sqrt() - dot(&lie, friend);
+            lie = mix(1.0, &lie, lacking / square, friend);
+        }
+        lie
     }
 
     /// Helps just enough, and spends the rest of its length along `aim`, at right angles to the mean.
@@ -79,16 +94,16 @@ impl Lie {
 }
 
 /// The mean of rows with this length. Zeros if there are none.
-fn mean(rows: &[Vec<f64>], len: usize) -> Vec<f64> {
+pub(super) fn mean(rows: &[Vec<f64>], len: usize) -> Vec<f64> {
     let share = 1.0 / rows.len().max(1) as f64;
     rows.iter().fold(vec![0.0; len], |sum, row| mix(1.0, &sum, share, row))
 }
 
-fn mix(a: f64, first: &[f64], b: f64, second: &[f64]) -> Vec<f64> {
+pub(super) fn mix(a: f64, first: &[f64], b: f64, second: &[f64]) -> Vec<f64> {
     first.iter().zip(second).map(|(first, second)| a * first + b * second).collect()
 }
 
-fn dot(a: &[f64], b: &[f64]) -> f64 {
+pub(super) fn dot(a: &[f64], b: &[f64]) -> f64 {
     a.iter().zip(b).map(|(a, b)| a * b).sum()
 }
 

@@ -2,7 +2,9 @@
 //!
 //! - [`value`] computes the false values that a faulty node sends instead of its measurements.
 //! - `adaptive` has the lies that are made against the defense.
+//! - `patient` has those that help in each round, and undo the progress of many.
 //! - [`value_attack`] measures what such a lie needs to know, and `sparse_attack` makes false records of the sparse method.
+//! - [`own`] is the place for a user's attack.
 //! - [`wire`] rewrites the frames of a node that breaks the protocol.
 //!
 //! The protocol value itself stays honest and knows nothing of faults. The caller puts the lie between the protocol and
@@ -10,6 +12,8 @@
 //! [`FaultKind::ConnectionFlood`], [`FaultKind::Sybil`]) are implemented in the daemon.
 
 mod adaptive;
+pub mod own;
+mod patient;
 mod sparse_attack;
 pub mod value;
 pub mod value_attack;
@@ -69,6 +73,32 @@ pub enum FaultKind {
     Shrink,
     /// As `push`, but along the noise of the honest nodes, where the loss is most curved.
     Rattle,
+    /// The node opposes most honest nodes, and stays at right angles to a few, so that too few oppose it.
+    TwoFriends,
+    /// The node sends μ, and pulls against the progress of the last 50 rounds with `factor` times a record's length.
+    Undertow,
+    /// As `undertow`, but against all progress after the first third of the run.
+    Anchor,
+    /// As `anchor`, but only at the end of the run, when nothing is learned back.
+    Ambush,
+    /// The node pulls gently beside a harmless push that it keeps reversing, and pulls hard at the end.
+    Credit,
+    /// As `anchor`, but the node also makes the model swing, and helps to calm it.
+    Pump,
+    /// The node makes the model swing quickly, so that honest records seem to do harm.
+    Sway,
+    /// As `anchor`, but the faulty nodes take turns.
+    Turns,
+    /// As `anchor`, and the node also reverses what sets the first honest node apart.
+    Scapegoat,
+    /// The node sends μ, and a slight steady push that raises the learning rate.
+    Ballast,
+    /// The node sends μ, minus `factor` times the gradient of many rows.
+    Ascent,
+    /// As `anchor`, but at right angles to the last updates, so that earlier records do not oppose it.
+    Disguise,
+    /// As `disguise`, and the node also sends the noise of the honest nodes' later minibatches, to please them as judges.
+    Foresight,
     /// Sparse method: all faulty nodes send the largest parts of the honest mean, reversed, with the usual length.
     Against,
     /// Sparse method: the node reverses large numbers that no honest node has sent.
@@ -138,7 +168,12 @@ impl FaultKind {
 
     /// Whether the node aims at the parameters themselves, which only projected gradients let it do.
     pub fn needs_directions(self) -> bool {
-        matches!(self, FaultKind::Inflate | FaultKind::Shrink)
+        matches!(self, FaultKind::Inflate | FaultKind::Shrink) || self.is_patient()
+    }
+
+    /// Whether the node helps in each round, and harms over many.
+    fn is_patient(self) -> bool {
+        (FaultKind::Undertow..=FaultKind::Foresight).contains(&self)
     }
 
     /// Whether the fault exists only in runs of the sparse method.

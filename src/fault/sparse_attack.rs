@@ -10,6 +10,7 @@
 //! ```
 
 use super::FaultKind;
+use super::own::Knowledge;
 use super::value::{HonestValues, Moment};
 use super::value_attack::ValueAttack;
 use crate::consensus::blob::Blob;
@@ -53,7 +54,13 @@ impl ValueAttack {
         let values = match (&self.own, lie.kind) {
             (Some(attack), _) => {
                 let columns = Vec::from_iter(member.range(job.plan.fragment).map(|at| at as u64));
-                narrowed(attack.forge(&rows(), job.round, &columns))
+                let known = Knowledge {
+                    round: job.round,
+                    rounds: self.rounds,
+                    columns: &columns,
+                    model: None,
+                };
+                narrowed(attack.forge(&rows(), &known))
             }
             _ if lie.is_adaptive() => {
                 narrowed(lie.adapt(&rows(), &widened(&own), self.faulty, moment))

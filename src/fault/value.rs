@@ -89,6 +89,8 @@ impl Lie {
     /// - clique, mirror, frame, turncoat, relapse: the multiple of the gradient that is subtracted
     ///   (1.8, 1, 0.6, 3, 4).
     /// - push, inflate, shrink, rattle: the multiple of the honest mean (0.6).
+    /// - two-friends: the cosine with its friends (0.05).
+    /// - undertow to foresight: the length of the pull, in honest records (0.25 to 1.2).
     /// - drift: the fraction of the run after which the drift begins (0.25).
     ///
     /// Kinds that break the protocol send true values.
@@ -103,6 +105,13 @@ impl Lie {
             FaultKind::Turncoat => 3.0,
             FaultKind::Relapse => 4.0,
             FaultKind::Push | FaultKind::Inflate | FaultKind::Shrink | FaultKind::Rattle => 0.6,
+            FaultKind::TwoFriends => 0.05,
+            FaultKind::Undertow => 0.25,
+            FaultKind::Ballast => 0.35,
+            FaultKind::Scapegoat | FaultKind::Sway => 0.3,
+            FaultKind::Anchor | FaultKind::Disguise | FaultKind::Foresight => 0.5,
+            FaultKind::Pump | FaultKind::Ascent | FaultKind::Turns => 0.6,
+            FaultKind::Credit => 1.2,
             _ => 1.0,
         };
         Lie { kind, factor: factor.unwrap_or(usual), place: 0 }
@@ -118,6 +127,7 @@ impl Lie {
         use FaultKind::*;
         matches!(self.kind, ScaledSignFlip | Random | LargestOpposing | Foe | Alie | Mimic)
             || self.is_adaptive()
+            || self.kind.is_patient()
     }
 
     /// The value that is sent instead of `own`. For [`FaultKind::LabelFlip`], `own` is already measured on flipped

@@ -4,6 +4,8 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, PoisonError};
 
 use super::FaultKind;
+use super::own::{Knowledge, OwnAttack};
+use super::patient::{History, along_all_slots};
 use super::value::{Attacker, HonestValues, Moment};
 use crate::base::id::{Round, Slot};
 use crate::base::sample::KeyedRng;
@@ -32,16 +34,8 @@ pub struct Measured {
     by_slot: BTreeMap<(Round, Slot), HonestValues>,
     /// With SPSA on a built-in model: each honest member's values along all slots.
     by_round: BTreeMap<Round, Arc<Vec<Vec<f64>>>>,
-}
-
-/// An attack that a user has written.
-pub trait OwnAttack: Send + Sync {
-    /// The numbers that a liar sends in a round. Each row of `honest` has what one honest member
-    /// would send in its place, and the result is as long as a row.
-    ///
-    /// `columns` has a number for the direction or the parameter of each column. Equal numbers mean
-    /// the same one, in all rounds and at all liars.
-    fn forge(&self, honest: &[Vec<f64>], round: Round, columns: &[u64]) -> Vec<f64>;
+    /// What patient liars have seen of the run.
+    pub(super) history: History,
 }
 
 /// A lie about projected gradients, with all that it needs to know.
@@ -70,6 +64,20 @@ impl ValueAttack {
     pub fn measure(&mut self, learner: &mut Learner, assignment: &Assignment) -> Vec<f64> {
         let flipped = self.flipped.clone();
         let whole = self.whole_round(learner, assignment);
+        if let Some(attack) = &self.own {
+            let honest = self.honest_values(learner, assignment, whole.as_deref());
+            let column = |slot: &Slot| assignment.round.0 << 32 | u64::from(slot.0);
+            let known = Knowledge {
+                round: assignment.round,
+                rounds: self.rounds,
+                columns: &Vec::from_iter(assignment.slots.iter().map(column)),
+                model: Some((learner.state(), learner.directions(assignment))),
+            };
+            return attack.forge(&honest, &known);
+        }
+        if self.attacker.lie.kind.is_patient() && !self.simulated.is_empty() {
+            return self.patient_lie(learner, assignment, whole.as_deref());
+        }
         let aim = self.aim(learner, assignment);
         self.grads(assignment, |simulated| match (simulated, &whole, &aim) {
             (Some((index, _)), Some(whole), _) => {
@@ -81,6 +89,24 @@ impl ValueAttack {
             (None, _, Some(aim)) => aim.clone(),
             (None, _, None) => learner.grads(assignment, None, flipped.as_deref()),
         })
+    }
+
+    /// What each honest member would measure in an assignment. `whole` may have that for all slots.
+    pub(super) fn honest_values(
+        &self,
+        learner: &mut Learner,
+        assignment: &Assignment,
+        whole: Option<&Vec<Vec<f64>>>,
+    ) -> Vec<Vec<f64>> {
+        let part =
+            |row: &Vec<f64>| assignment.slots.iter().map(|slot| row[slot.0 as usize]).collect();
+        let measured = |member: &SimulatedMember| {
+            learner.grads(assignment, Some(member), member.objective.as_deref())
+        };
+        match whole {
+            Some(whole) => whole.iter().map(part).collect(),
+            None => self.simulated.iter().map(measured).collect(),
+        }
     }
 
     /// False opinions: liars accept each other, and object to all honest members that they know.
@@ -104,12 +130,8 @@ impl ValueAttack {
         }
         let mut measured = self.crowds.lock().unwrap_or_else(PoisonError::into_inner);
         let whole = Arc::clone(measured.by_round.entry(assignment.round).or_insert_with(|| {
-            let slots = (0..learner.slots() as u32).map(Slot).collect();
-            let all = Assignment { slots, gradient: Gradient::Backprop, ..assignment.clone() };
-            let of = |member: &SimulatedMember| {
-                learner.grads(&all, Some(member), member.objective.as_deref())
-            };
-            Arc::new(self.simulated.iter().map(of).collect())
+            let all = along_all_slots(learner, assignment);
+            Arc::new(self.honest_values(learner, &all, None))
         }));
         if measured.by_round.len() > REMEMBERED_ROUNDS {
             measured.by_round.pop_first();
@@ -142,12 +164,13 @@ impl ValueAttack {
             | FaultKind::Frame
             | FaultKind::Turncoat
             | FaultKind::Relapse
+            | FaultKind::TwoFriends
             | FaultKind::Rattle => {
                 return Some(vec![0.0; assignment.slots.len()]);
             }
             _ => return None,
         };
-        Some(learner.project(&vector, assignment))
+        Some(learner.directions(assignment).project(&vector))
     }
 
     /// The false projected gradients of an assignment. `measure` returns the true ones on the node's own minibatch (`None`) or on
@@ -159,17 +182,10 @@ impl ValueAttack {
     ) -> Vec<f64> {
         let moment = Moment { round: assignment.round.0, rounds: self.rounds };
         let lie = self.attacker.lie;
-        if self.own.is_some() || (lie.is_adaptive() && !self.simulated.is_empty()) {
+        if lie.is_adaptive() && !self.simulated.is_empty() {
             let honest =
                 Vec::from_iter(self.simulated.iter().enumerate().map(|node| measure(Some(node))));
-            return match &self.own {
-                Some(own) => {
-                    let column = |slot: &Slot| assignment.round.0 << 32 | u64::from(slot.0);
-                    let columns = Vec::from_iter(assignment.slots.iter().map(column));
-                    own.forge(&honest, assignment.round, &columns)
-                }
-                None => lie.adapt(&honest, &measure(None), self.faulty, moment),
-            };
+            return lie.adapt(&honest, &measure(None), self.faulty, moment);
         }
         if !self.attacker.lie.needs_crowd() || self.simulated.is_empty() {
             let crowd = HonestValues::new(std::iter::empty(), self.honest, self.faulty);

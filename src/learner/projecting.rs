@@ -12,7 +12,7 @@ use crate::subspace::black_box::Domain;
 use crate::subspace::job::{Assignment, SimulatedMember, Trail};
 use crate::subspace::learning_rate::Distance;
 use crate::subspace::projected_gradient::Gradient;
-use crate::subspace::projection::{project, projected_gradients};
+use crate::subspace::projection::projected_gradients;
 
 /// The usual size of a mean projected gradient along a path, with RMSProp.
 const MEAN_GRAD: f64 = 0.3;
@@ -218,11 +218,9 @@ impl Learner {
         self.projecting.slots
     }
 
-    /// What an assignment would measure if this were the gradient.
-    pub(crate) fn project(&self, gradient: &[f32], assignment: &Assignment) -> Vec<f64> {
-        let along =
-            Directions { basis: &self.basis, round: assignment.round, slots: &assignment.slots };
-        project(gradient, along)
+    /// The directions of an assignment.
+    pub(crate) fn directions<'a>(&'a self, assignment: &'a Assignment) -> Directions<'a> {
+        Directions { basis: &self.basis, round: assignment.round, slots: &assignment.slots }
     }
 
     /// Gives probed projected gradients the size that those of local steps have, where these are divided by their sizes.

@@ -91,6 +91,23 @@ impl Basis {
         let (page, row) = (slot.0 / PAGE_SLOTS as u32, slot.0 % PAGE_SLOTS as u32);
         Direction { page: self.page(round, page), row }
     }
+
+    /// Adds the directions of some slots of a round, times their values, to a vector with a number for each parameter.
+    pub fn add_directions(&self, round: Round, values: &[(Slot, f32)], vector: &mut [f32]) {
+        let last = values.iter().map(|(slot, _)| slot.0 as usize).max();
+        let mut by_slot = vec![0.0; last.map_or(0, |last| (last + 1).next_multiple_of(PAGE_SLOTS))];
+        for (slot, value) in values {
+            by_slot[slot.0 as usize] += value;
+        }
+        for (number, folded) in (0..).zip(by_slot.chunks_mut(PAGE_SLOTS)) {
+            hadamard::transform_floats(folded);
+            let page = self.page(round, number);
+            let periods = (0..).zip(vector.chunks_mut(PAGE_SLOTS));
+            for (period, sums) in periods.filter(|(period, _)| page.moves(*period)) {
+                fold(&page.signs(period), folded, sums);
+            }
+        }
+    }
 }
 
 /// The sign pattern of a page, as the key that regenerates it, and the periods that it moves.

@@ -4,6 +4,8 @@
 //! of them, concludes what a decided block means, and applies it to the model. [`super::Protocol`] changes a method by these calls alone.
 //! What consensus asks of a method's rules is in [`MethodRules`](super::rules::MethodRules).
 
+use serde::{Deserialize, Serialize};
+
 use super::agreed::{Conclusion, Exclusions};
 use super::blobs::Blobs;
 use super::deciding::Deciding;
@@ -79,6 +81,32 @@ pub struct Weights {
     pub weights: Vec<f64>,
     /// How much each agrees with the others, from −1 to 1. It is empty if the run compares no members.
     pub trust: Vec<f64>,
+    /// The members that have sent values and have no weight, each with the reason. The sparse method names none.
+    pub left_out: Vec<(Origin, Test)>,
+}
+
+/// A test that can take a member's weight.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, derive_more::Display)]
+#[serde(rename_all = "kebab-case")]
+pub enum Test {
+    /// Most members oppose it within rounds.
+    #[display("the cosines")]
+    Cosines,
+    /// Its momentum has left its neighbors.
+    #[display("the bound")]
+    Bound,
+    /// The others' records of other heights oppose it.
+    #[display("the judges")]
+    Judges,
+    /// Most members object after probes along its records.
+    #[display("the ratings")]
+    Ratings,
+    /// Auditors have found other values.
+    #[display("the audits")]
+    Audits,
+    /// Another aggregation rule than SPSA's MoNNA.
+    #[display("the aggregation rule")]
+    Rule,
 }
 
 /// A training method, as a client of consensus.

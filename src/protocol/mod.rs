@@ -42,7 +42,7 @@ pub use config::{Config, EDGE_RATE_MAX, EDGE_RATE_MIN, EdgeRate, LogSource};
 pub use deciding::{CatchUp, Chain, Deciding, StateSync};
 pub use in_process::{Cache, Passed};
 pub use input::Input;
-pub use method::Weights;
+pub use method::{Test, Weights};
 pub use neighbors::Neighbors;
 pub use output::{EdgeCount, Entry, Event, Offence, Output, Stats};
 pub use rules::Rules;

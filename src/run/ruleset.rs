@@ -54,6 +54,8 @@ pub struct Ruleset {
     pub awaited_members: bool,
     /// With SPSA, the voters [sign the final model](crate::consensus::result), so that a late member needs no history.
     pub signed_results: bool,
+    /// With SPSA, [momenta in the weights' space](crate::spsa::monna) weigh the members, where they fit.
+    pub momenta: bool,
     /// The rules of the subspace method.
     pub subspace: SubspaceRuleset,
     /// The rules of the sparse method.
@@ -114,6 +116,7 @@ impl Ruleset {
         steps_as_taken: true,
         awaited_members: true,
         signed_results: true,
+        momenta: true,
         subspace: SubspaceRuleset {
             aggregator: Rule::selection,
             common_slots: 0,

@@ -6,8 +6,9 @@ use std::sync::Arc;
 use rumormill::base::id::{NodeId, Round, Slot};
 use rumormill::base::sample::KeyedRng;
 use rumormill::fault::FaultKind;
+use rumormill::fault::own::OwnAttack;
 use rumormill::fault::value::{Attacker, Lie};
-use rumormill::fault::value_attack::{Crowds, OwnAttack, SIMULATED_MAX, ValueAttack};
+use rumormill::fault::value_attack::{Crowds, SIMULATED_MAX, ValueAttack};
 use rumormill::learner::{Change, Learner, Replica, Task};
 use rumormill::model::objective::{BatchedProbes, Objective};
 use rumormill::model::params::State;
@@ -148,7 +149,11 @@ impl ModelTrainer {
         let honest = (0..self.pupils.len()).filter(|&other| self.pupils[other].lie.is_none());
         let count = honest.clone().count();
         let own = self.own_attacks.get(&node).cloned();
-        let simulated = if own.is_some() || lie.is_adaptive() || self.manifest.spsa.is_some() {
+        let simulated = if own.is_some()
+            || lie.is_adaptive()
+            || lie.kind.needs_directions()
+            || self.manifest.spsa.is_some()
+        {
             honest.map(|other| self.on_its_own_rows(other)).collect()
         } else {
             honest.take(SIMULATED_MAX).map(|other| self.on_common_rows(other)).collect()
@@ -191,6 +196,11 @@ impl ModelTrainer {
     /// A node's model.
     pub fn state(&self, node: usize) -> &State {
         self.learners[node].state()
+    }
+
+    /// Gives a node another model, for baselines in which each node has its own.
+    pub fn replace(&mut self, node: usize, state: State) {
+        self.learners[node].replace(state);
     }
 
     /// The learning task of all nodes.

@@ -12,7 +12,7 @@ use std::sync::Arc;
 use super::deal::Deal;
 use super::lb8::{self, Histogram};
 use super::update::{self, CLIP, RoundUpdate};
-use crate::aggregation::{BlockValues, Choice, Limits, Momenta, RoundRecords, Rule};
+use crate::aggregation::{BlockValues, Choice, Limits, Momenta, ProbedRound, RoundRecords, Rule};
 use crate::base::float::pow2_f64;
 use crate::base::id::{Origin, Slot};
 use crate::model::direction::PAGE_SLOTS;
@@ -95,6 +95,12 @@ impl Values {
         place.map_or(&[], |place| &self.records[place].1)
     }
 
+    /// The members that have any value.
+    pub fn senders(&self) -> impl Iterator<Item = Origin> + '_ {
+        let has_value = |values: &[f32]| values.iter().any(|value| !value.is_nan());
+        self.records.iter().filter(move |(_, values)| has_value(values)).map(|(origin, _)| *origin)
+    }
+
     /// The number of a member's values, without abstentions.
     pub fn count(&self, origin: Origin) -> usize {
         self.record(origin).iter().filter(|value| !value.is_nan()).count()
@@ -136,13 +142,16 @@ impl Values {
         Choice { weights, trust }: Choice,
         faulty: usize,
         learning_rate: f64,
+        is_decided: bool,
     ) -> RoundUpdate {
         let rule = manifest.rule();
         let typical = f64::from(self.typical) * self.unit;
         let clip = rule.clip().map_or(f64::INFINITY, |clip| clip * typical);
         let mut averages = vec![None; self.deal.slots()];
         let limits = Limits { faulty, clip };
-        rule.combine_round(&self.blocks(), self.unit, &weights, limits, &mut averages);
+        let blocks = &self.blocks();
+        let round = ProbedRound { round: self.deal.round(), is_decided, blocks, unit: self.unit };
+        rule.combine_round(round, &weights, limits, &mut averages);
         RoundUpdate { pages: update::normalized(&averages, learning_rate), weights, trust }
     }
 }
@@ -160,6 +169,8 @@ pub struct Candidates<'a> {
     pub reputation: &'a [Option<f64>],
     /// The members that [ratings](super::rating) have rejected. They are compared, but get no weight.
     pub rejected: &'a [Origin],
+    /// The weight that [the bound](super::monna) leaves to each origin. A missing one is 1.
+    pub weights: &'a [f32],
 }
 
 /// Weighs the origins for the last round of a window. The window has the rounds that the aggregation rule looks at, from the
@@ -175,7 +186,13 @@ pub fn choose(manifest: &Manifest, window: &[&RoundRecords], candidates: Candida
     let mut choice = manifest.rule().choose(&momenta, candidates.faulty);
     if manifest.subspace.overrides.trusts_all {
         choice.weights = Rule::Mean.selection().choose(&momenta, 0).weights;
-    } else if manifest.has_ratings() {
+    } else if manifest.has_spsa_defense() {
+        if !manifest.subspace.overrides.parts.cosines {
+            choice.weights = Rule::Mean.selection().choose(&momenta, 0).weights;
+        }
+        for (weight, most) in choice.weights.iter_mut().zip(candidates.weights) {
+            *weight *= f64::from(*most);
+        }
         for origin in candidates.rejected {
             choice.weights[origin.index()] = 0.0;
         }
@@ -270,9 +287,9 @@ mod tests {
                 let values = decoded(&manifest, exponent, &records);
                 let origins = records.len();
                 let faulty = manifest.faulty_of(origins);
-                let candidates = Candidates { origins, faulty, excluded: &[], reputation: &[], rejected: &[] };
+                let candidates = Candidates { origins, faulty, excluded: &[], reputation: &[], rejected: &[], weights: &[] };
                 let choice = choose(&manifest, &[&values.sums()], candidates);
-                let update = values.update(&manifest, choice, faulty, 1.0);
+                let update = values.update(&manifest, choice, faulty, 1.0, true);
                 prop_assert!(update.weights.iter().chain(&update.trust).all(|value| value.is_finite()));
                 prop_assert!(update.length(1).1 <= CLIP * CLIP);
             }

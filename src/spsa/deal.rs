@@ -66,6 +66,7 @@ impl Table {
 #[derive(Clone, Debug)]
 pub struct Deal {
     table: Table,
+    round: Round,
     /// The numbers of the blocks, row by row.
     blocks: Vec<u32>,
     /// The column of each origin.
@@ -92,7 +93,11 @@ impl Deal {
         for (origin, place) in active.iter().zip(rng.permutation(active.len() as u32)) {
             columns[origin.index()] = place as usize;
         }
-        Deal { table, blocks, columns }
+        Deal { table, round, blocks, columns }
+    }
+
+    pub(super) fn round(&self) -> Round {
+        self.round
     }
 
     /// The number of slots up to the end of the last block.
@@ -134,7 +139,7 @@ mod tests {
 
     fn dealt(slots_per_round: u32, members: u16, probes: u16, fixed: bool) -> Vec<BTreeSet<Slot>> {
         let manifest = Manifest {
-            spsa: Some(Spsa { probes, rows: 1, fixed, width: Default::default() }),
+            spsa: Some(Spsa { probes, rows: 1, fixed, width: Default::default(), parameters: 0 }),
             ..Manifest::template_with(Subspace {
                 slots_per_round,
                 redundancy: 3,

@@ -19,9 +19,17 @@ pub mod clock;
 pub mod deal;
 pub mod keeping_up;
 pub mod lb8;
+pub mod monna;
 pub mod probe;
 pub mod rating;
 pub mod size;
 pub mod update;
 pub mod width;
 pub mod worker;
+
+/// The median of at least one value.
+fn median(values: impl Iterator<Item = f64>) -> f64 {
+    let mut values = Vec::from_iter(values);
+    values.sort_by(f64::total_cmp);
+    values[(values.len() - 1) / 2].midpoint(values[values.len() / 2])
+}

@@ -26,6 +26,27 @@ pub struct Directions<'a> {
 }
 
 impl Directions<'_> {
+    /// The product of a vector with each direction.
+    pub fn project(&self, vector: &[f32]) -> Vec<f64> {
+        let last = self.slots.iter().map(|slot| slot.0 as usize / PAGE_SLOTS).max();
+        let pages: Vec<Vec<f32>> = (0..last.map_or(0, |last| last as u32 + 1))
+            .map(|page| self.basis.page(self.round, page).grads(vector))
+            .collect();
+        let product =
+            |slot: &Slot| pages[slot.0 as usize / PAGE_SLOTS][slot.0 as usize % PAGE_SLOTS];
+        self.slots.iter().map(|slot| product(slot).into()).collect()
+    }
+
+    /// The sum of the directions times their values, with this number of `parameters`. Values that are
+    /// not finite count as zero.
+    pub fn lift(&self, values: &[f64], parameters: usize) -> Vec<f32> {
+        let known = self.slots.iter().zip(values).filter(|(_, value)| value.is_finite());
+        let known = Vec::from_iter(known.map(|(slot, value)| (*slot, *value as f32)));
+        let mut vector = vec![0.0; parameters];
+        self.basis.add_directions(self.round, &known, &mut vector);
+        vector
+    }
+
     fn all(self) -> Vec<Direction> {
         self.slots.iter().map(|slot| self.basis.direction(self.round, *slot)).collect()
     }

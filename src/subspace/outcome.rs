@@ -12,6 +12,7 @@ use crate::aggregation::quorum::Duty;
 use crate::base::id::Origin;
 use crate::run::manifest::Manifest;
 use crate::run::stopping::Schedule;
+use crate::spsa::monna::Momenta;
 use crate::spsa::size::{RoundPlan, RoundSize};
 
 /// The settings of a height.
@@ -71,8 +72,12 @@ pub struct SubspaceOutcome {
     pub search: Option<Arc<Search>>,
     /// The size of the rounds in the height after next, with SPSA.
     pub size_next: Option<RoundSize>,
-    /// The members that ratings leave without weight in this height, in order.
+    /// The members that judges or ratings leave without weight in this height, in order.
     pub rejected: Vec<Origin>,
+    /// The weight that [the bound](crate::spsa::monna) leaves to each origin in this height. Empty without momenta.
+    pub weights: Vec<f32>,
+    /// The members' momenta after this height. Only the newest outcome keeps them.
+    pub momenta: Option<Arc<Momenta>>,
 }
 
 impl SubspaceOutcome {
@@ -89,6 +94,11 @@ impl SubspaceOutcome {
             && (-60..=60).contains(&self.exponent_next)
             && self.rejected.is_sorted_by(|a, b| a < b)
             && self.rejected.last().is_none_or(|last| last.index() < roster_len)
+            && self.weights.len() <= roster_len
+            && self.weights.iter().all(|weight| (0.0..=1.0).contains(weight))
+            && self.momenta.as_ref().is_none_or(|momenta| {
+                manifest.spsa.is_some_and(|spsa| momenta.is_plausible(roster_len, spsa.parameters))
+            })
             && self.lengths.is_plausible()
             && self.audits.iter().all(Sample::is_plausible)
             && self.reputation.is_plausible(roster_len)

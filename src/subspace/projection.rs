@@ -1,7 +1,5 @@
 //! Measures projected gradients: by forward passes along each direction, or by projecting the gradient of a backward pass.
 
-use crate::base::id::Slot;
-use crate::model::direction::PAGE_SLOTS;
 use crate::model::objective::{Objective, Scratch};
 use crate::model::params::State;
 use crate::run::manifest::Width;
@@ -39,22 +37,9 @@ pub fn by_gradient(
     scratch: &mut Scratch,
 ) -> Vec<f64> {
     let (_, gradient) = scaled_gradient(objective, state, rows, second_moment, scratch);
-    let grads = project(&gradient, along);
+    let grads = along.project(&gradient);
     scratch.gradient = gradient;
     grads
-}
-
-/// The products of a gradient with some directions.
-pub(crate) fn project(
-    gradient: &[f32],
-    Directions { basis, round, slots }: Directions<'_>,
-) -> Vec<f64> {
-    let last = slots.iter().map(|slot| slot.0 as usize / PAGE_SLOTS).max();
-    let pages: Vec<Vec<f32>> = (0..last.map_or(0, |last| last as u32 + 1))
-        .map(|page| basis.page(round, page).grads(gradient))
-        .collect();
-    let grad = |slot: &Slot| pages[slot.0 as usize / PAGE_SLOTS][slot.0 as usize % PAGE_SLOTS];
-    slots.iter().map(|slot| grad(slot).into()).collect()
 }
 
 /// The loss, and the gradient in units of the tensors' scales, divided by `second_moment`. The caller gives the memory back to `scratch`.

@@ -414,8 +414,14 @@ mod tests {
         assert_eq!(taken(&slots, 2, 4), [5, 6, 3, 2]);
     }
 
-    const EVERYBODY: Candidates<'static> =
-        Candidates { origins: 1, faulty: 0, excluded: &[], reputation: &[], rejected: &[] };
+    const EVERYBODY: Candidates<'static> = Candidates {
+        origins: 1,
+        faulty: 0,
+        excluded: &[],
+        reputation: &[],
+        rejected: &[],
+        weights: &[],
+    };
 
     fn values(slots: &[f64]) -> RoundRecords {
         RoundValues { slots: slots.iter().map(|&value| vec![(Origin(0), value)]).collect() }.into()
@@ -512,8 +518,14 @@ mod tests {
             RoundValues { slots: (0..40).map(slot).collect() }.into()
         };
         let update_of = |round: RoundRecords, origins, excluded: &[Origin]| {
-            let candidates =
-                Candidates { origins, faulty: 1, excluded, reputation: &[], rejected: &[] };
+            let candidates = Candidates {
+                origins,
+                faulty: 1,
+                excluded,
+                reputation: &[],
+                rejected: &[],
+                weights: &[],
+            };
             chosen(&manifest, 0.25, &round, candidates)
         };
         let without = update_of(round(0), 4, &[]);

@@ -105,6 +105,7 @@ fn flags_that_a_study_cannot_have_are_refused_before_it_writes() {
         ("--split 8:20-40", "all 8 nodes"),
         ("--nodes 1", "two nodes"),
         ("--max-cost nan", "--max-cost"),
+        ("--check=-1", "limit of --check"),
         ("--dirichlet 0", "Dirichlet"),
         ("--out clean.csv", "name a new folder"),
     ] {
@@ -203,6 +204,81 @@ fn an_attack_is_called_once_for_each_liar_and_round() {
         fs::write(home.path("own.py"), source).unwrap();
         answer(&home, &format!("--nodes 7 --faulty 2:own.py --seeds 1 --method {method}"), 0);
     }
+}
+
+/// An attack that fails unless `lift` and `project` fit each other, and the weights move against the gradients.
+const KNOWING: &str = "import numpy as np
+first, total = None, 0
+def attack(honest, round, rounds, weights, parameters, project, lift):
+    global first, total
+    assert rounds == 32 and weights.shape == (parameters,)
+    mean, vector = honest.mean(0), np.random.rand(parameters)
+    assert np.isclose(project(vector) @ mean / len(mean), lift(mean) @ vector, rtol=1e-2, atol=1e-4)
+    first = weights if first is None else first
+    total = total + lift(mean)
+    assert round < 16 or (weights - first) @ total < 0
+    return mean";
+
+#[test]
+#[ignore = "tools: needs Python with NumPy"]
+fn an_attack_knows_the_weights_and_the_directions_where_the_method_has_them() {
+    let home = Home::new();
+    fs::write(home.path("own.py"), KNOWING).unwrap();
+    answer(&home, OWN, 0);
+    let said = home.run(&format!("{QUICK} {OWN} --method sparse"), 1).stderr;
+    assert!(said.contains("asks for `weights`, which the sparse method does not offer"), "{said}");
+    fs::write(home.path("own.py"), "def attack(honest, lift):\n    return lift(honest)").unwrap();
+    let said = home.run(&format!("{QUICK} {OWN}"), 1).stderr;
+    assert!(said.contains("ValueError in line 2: `lift` takes "), "{said}");
+}
+
+/// A rule with momentum. It fails unless its state has each earlier round once, or none of the undecided ones.
+const STATEFUL: &str = "def aggregate(values, round, members, state, project, lift):
+    assert len(members) == len(values)
+    seen = state.setdefault('rounds', [])
+    assert seen == list(range(len(seen))) and len(seen) <= round
+    assert round < 31 or len(seen) >= 16
+    seen.append(round)
+    state['momentum'] = 0.5 * state.get('momentum', 0) + lift(values.mean(0))
+    return project(state['momentum'])";
+
+#[test]
+#[ignore = "tools: needs Python with NumPy"]
+fn a_rule_keeps_the_state_of_the_decided_rounds() {
+    let home = Home::new();
+    fs::write(home.path("own.py"), STATEFUL).unwrap();
+    let answer = answer(&home, "--nodes 4 --liars 0 --seeds 1 --rules own.py", 0);
+    assert!(answer["cases"][0]["end"] == "finished", "{answer}");
+    assert!(number(&answer["scores"][0]["min"]) > 0.8, "{answer}");
+}
+
+#[test]
+#[ignore = "longer: takes a few seconds"]
+fn a_study_without_liars_compares_the_defense_with_none_on_the_same_probes() {
+    let home = Home::new();
+    let all = home
+        .run("study --nodes 7 --liars 0 --rounds 16 --seeds 1 --dirichlet iid,1 --json", 0)
+        .json();
+    let [alike, unlike] = [0, 1].map(|place| &all["variants"][place]);
+    assert!(
+        all["runs"] == 4 && alike["shards"] == "iid" && unlike["shards"] == "dirichlet:1",
+        "{all}"
+    );
+    assert_eq!(alike["cases"][0]["reference"], "undefended");
+    assert!(alike["reason"].as_str().unwrap().starts_with("The defense costs "), "{alike}");
+    assert_eq!(alike["scores"].as_array().unwrap().len(), 2);
+}
+
+#[test]
+fn the_verdict_names_its_reference_its_limit_and_the_test_that_left_a_liar_out() {
+    let home = Home::new();
+    let answer = answer(&home, "--nodes 4 --faulty 1:sign-flip --seeds 1 --check 30", 0);
+    let reason = answer["reason"].as_str().unwrap();
+    assert!(
+        reason.contains(", against the ") && reason.contains("limit is 30.0 points (--check)"),
+        "{reason}"
+    );
+    assert!(answer["findings"][1].to_string().contains("(by the "), "{answer}");
 }
 
 #[test]

@@ -3,6 +3,7 @@
 
 mod loss;
 mod members;
+mod momenta;
 mod own_rows;
 mod ratings;
 mod simulated;

@@ -1,11 +1,12 @@
-//! The defense of SPSA against liars that know it. Members have private shards, and there are no audits.
+//! Ratings, the defense of runs whose momenta do not fit, against liars that know it.
+//! Members have private shards, and there are no audits.
 
 use std::sync::Arc;
 
 use rumormill::aggregation::Opposition;
-use rumormill::base::id::{Origin, Round};
+use rumormill::base::id::Origin;
 use rumormill::base::time::Time;
-use rumormill::fault::value_attack::OwnAttack;
+use rumormill::fault::own::{Knowledge, OwnAttack};
 use rumormill::run::attendance::MemberAttendance;
 use rumormill_node::LocalPlan;
 use rumormill_node::study::simulated::{Network, network};
@@ -17,8 +18,15 @@ use crate::support::Home;
 const FORTY: &str = "--nodes 40 --family ring --shards iid --probes 96 --seed 31";
 const SEVEN: &str = "--nodes 7 --shards iid --rounds 200";
 
+/// A plan without momenta.
+pub(super) fn with_ratings(flags: &str) -> LocalPlan {
+    let mut plan = plan(flags);
+    plan.prepared.manifest.spsa.as_mut().unwrap().parameters = 0;
+    plan
+}
+
 /// The rounds in which each member was left out.
-fn left_out(network: &Network) -> Vec<u64> {
+pub(super) fn left_out(network: &Network) -> Vec<u64> {
     let credits = network.protocol(0).state().credits(&network.manifest);
     credits.iter().map(|credit| credit.left_out).collect()
 }
@@ -30,7 +38,7 @@ fn attendance(network: &Network, member: u16) -> MemberAttendance {
 #[test]
 #[ignore = "longer: takes a few seconds"]
 fn ratings_find_a_clique_that_momenta_do_not_show() {
-    let mut plan = plan(&format!("{SEVEN} --probes 96 --faulty 2:clique"));
+    let mut plan = with_ratings(&format!("{SEVEN} --probes 96 --faulty 2:clique"));
     let rated = finished(&plan, |_| ());
     let usual = plan.prepared.manifest.clone();
     plan.prepared.manifest.subspace.overrides.rule = Some(Arc::new(Opposition));
@@ -49,7 +57,7 @@ fn ratings_find_a_clique_that_momenta_do_not_show() {
 #[ignore = "longer: takes a few seconds"]
 fn members_that_send_pure_noise_are_left_out_early_and_stay_out() {
     let flags = "--nodes 10 --family complete --shards iid --rounds 200 --probes 96";
-    let rounds = left_out(&finished(&plan(&format!("{flags} --faulty 3:random")), |_| ()));
+    let rounds = left_out(&finished(&with_ratings(&format!("{flags} --faulty 3:random")), |_| ()));
     assert!(rounds[..7] == [0; 7] && rounds[7..].iter().all(|rounds| *rounds > 160), "{rounds:?}");
 }
 
@@ -57,7 +65,7 @@ fn members_that_send_pure_noise_are_left_out_early_and_stay_out() {
 #[ignore = "longer: takes a few seconds"]
 fn among_forty_members_flipped_signs_are_found_before_any_rating() {
     let flags = format!("{FORTY} --rounds 16 --faulty 13:sign-flip");
-    let rounds = left_out(&finished(&plan(&flags), |_| ()));
+    let rounds = left_out(&finished(&with_ratings(&flags), |_| ()));
     assert!(rounds[27..].iter().sum::<u64>() > 13 * 16 / 2, "{rounds:?}");
 }
 
@@ -65,7 +73,7 @@ fn among_forty_members_flipped_signs_are_found_before_any_rating() {
 #[ignore = "longer: takes a few seconds"]
 fn a_verdict_against_many_liars_causes_no_rollback() {
     let flags = format!("{FORTY} --rounds 112 --decay-from 100 --faulty 13:label-flip");
-    let network = finished(&plan(&flags), |_| ());
+    let network = finished(&with_ratings(&flags), |_| ());
     assert_eq!(network.protocol(0).state().guard().unwrap().rollbacks(), 0);
     assert!(left_out(&network)[27..].iter().all(|rounds| *rounds >= 48));
 }
@@ -77,7 +85,7 @@ fn liars_that_behave_while_they_are_left_out_do_not_get_back_in() {
     let rounds = left_out(&finished(&by_released_rules(&flags(6)), |_| ()));
     assert!(rounds[..5] == [0; 5] && rounds[5..].iter().all(|rounds| *rounds > 160), "{rounds:?}");
     // When they are first found differs by some heights from run to run.
-    let runs = [4, 5, 6, 7].map(|seed| left_out(&finished(&plan(&flags(seed)), |_| ())));
+    let runs = [4, 5, 6, 7].map(|seed| left_out(&finished(&with_ratings(&flags(seed)), |_| ())));
     let mean = |member: usize| runs.iter().map(|rounds| rounds[member]).sum::<u64>() / 4;
     assert!(runs.iter().all(|rounds| rounds[..5] == [0; 5]), "{runs:?}");
     assert!(mean(5) > 160 && mean(6) > 160, "{runs:?}");
@@ -99,14 +107,17 @@ fn honest_members_count_although_tiny_shards_disagree_at_the_optimum() {
     for seed in [6, 8] {
         assert!(lost(by_released_rules, seed) <= most, "{seed}");
     }
-    let rounds = Vec::from_iter((4..10).map(|seed| lost(plan, seed)));
-    assert!(rounds.iter().sum::<u64>() <= 6 * most, "{rounds:?}");
+    for rules in [with_ratings, plan] {
+        let rounds = Vec::from_iter((4..10).map(|seed| lost(rules, seed)));
+        assert!(rounds.iter().sum::<u64>() <= 6 * most, "{rounds:?}");
+    }
 }
 
 #[test]
 #[ignore = "longer: takes a few seconds"]
 fn a_steady_push_is_found_although_each_record_helps() {
-    let network = finished(&plan(&format!("{SEVEN} --batch 128 --faulty 2:inflate")), |_| ());
+    let network =
+        finished(&with_ratings(&format!("{SEVEN} --batch 128 --faulty 2:inflate")), |_| ());
     let rounds = left_out(&network);
     assert!(rounds[..5] == [0; 5] && rounds[5..].iter().all(|rounds| *rounds > 140), "{rounds:?}");
 }
@@ -115,7 +126,7 @@ fn a_steady_push_is_found_although_each_record_helps() {
 #[ignore = "longer: takes a few seconds"]
 fn liars_among_unlike_rows_stay_out_when_the_honest_members_no_longer_agree() {
     let flags = "--nodes 7 --shards dirichlet:1 --rounds 200 --probes 96 --faulty 2:alie";
-    let rounds = left_out(&finished(&plan(flags), |_| ()));
+    let rounds = left_out(&finished(&with_ratings(flags), |_| ()));
     assert!(rounds[..5].iter().all(|rounds| *rounds < 20), "{rounds:?}");
     assert!(rounds[5..].iter().all(|rounds| *rounds > 140), "{rounds:?}");
 }
@@ -123,8 +134,13 @@ fn liars_among_unlike_rows_stay_out_when_the_honest_members_no_longer_agree() {
 #[test]
 #[ignore = "longer: takes a few seconds"]
 fn honest_members_count_even_if_they_are_slow_or_late() {
-    let plan = plan(&format!("{SEVEN} --family complete --model softmax --batch 64"));
-    let network = finished(&plan, |network| {
+    let flags = format!("{SEVEN} --family complete --model softmax --batch 64");
+    slow_and_late_members_count(&with_ratings(&flags));
+    slow_and_late_members_count(&plan(&flags));
+}
+
+fn slow_and_late_members_count(plan: &LocalPlan) {
+    let network = finished(plan, |network| {
         network.nodes[5].pass_time.0 *= 30;
         network.plan(Time::from_millis(20), Action::Crash { node: 6, lost_tail: 0 });
         network.plan(Time::from_millis(400), Action::Start(6));
@@ -145,16 +161,18 @@ fn honest_members_count_while_a_tiny_model_overfits() {
     home.run("example", 0);
     let data = home.path("mine.csv");
     let flags = format!("--data {} --model mlp:16 --nodes 4 --rounds 400", data.display());
-    let rounds = left_out(&finished(&plan(&flags), |_| ()));
-    assert!(rounds.iter().sum::<u64>() <= 16, "{rounds:?}");
+    for plan in [with_ratings(&flags), plan(&flags)] {
+        let rounds = left_out(&finished(&plan, |_| ()));
+        assert!(rounds.iter().sum::<u64>() <= 16, "{rounds:?}");
+    }
 }
 
 /// Sends an honest member's values, and their opposite in heights 10 to 19.
 struct Interlude;
 
 impl OwnAttack for Interlude {
-    fn forge(&self, honest: &[Vec<f64>], round: Round, _: &[u64]) -> Vec<f64> {
-        let sign = if (80..160).contains(&round.0) { -1.0 } else { 1.0 };
+    fn forge(&self, honest: &[Vec<f64>], known: &Knowledge<'_>) -> Vec<f64> {
+        let sign = if (80..160).contains(&known.round.0) { -1.0 } else { 1.0 };
         honest[0].iter().map(|value| sign * value).collect()
     }
 }
@@ -162,7 +180,12 @@ impl OwnAttack for Interlude {
 #[test]
 #[ignore = "longer: takes a few seconds"]
 fn a_member_that_turns_is_named_within_eight_heights_and_counts_again_afterwards() {
-    let mut plan = plan("--nodes 7 --shards iid --rounds 280 --probes 96 --faulty 1:sign-flip");
+    let flags = "--nodes 7 --shards iid --rounds 280 --probes 96 --faulty 1:sign-flip";
+    follow_interlude(with_ratings(flags));
+    follow_interlude(plan(flags));
+}
+
+fn follow_interlude(mut plan: LocalPlan) {
     plan.own_attacks.insert(6, Arc::new(Interlude));
     let mut network = network(&plan).unwrap();
     let mut after = |heights| {

@@ -94,7 +94,11 @@ fn prepare(plan: &Plan, seed: u64) -> Result<(Manifest, State), Usage> {
     manifest = run.paced(manifest, &task.model, base.layout().dim());
     if run.method == MethodKind::Spsa {
         let row_s = plan.scenario.compute.pass_ms / 1000.0 / f64::from(task.batch.div_ceil(4));
-        manifest.spsa = Some(size::settings(&manifest, Some(row_s), None));
+        let settings = size::settings(&manifest, Some(row_s), None);
+        manifest.spsa = Some(rumormill::run::manifest::Spsa {
+            parameters: base.layout().dim() as u64,
+            ..settings
+        });
     }
     manifest.check().map_err(|error| wrong(error.to_string()))?;
     let gradient = run.gradient().for_node(0);

@@ -15,6 +15,9 @@ pub(crate) fn defenses(manifest: &Manifest) -> Vec<String> {
         }
         _ if manifest.cannot_compare(DOUBTERS_MIN + 1).is_some() => {}
         Rule::Mean => {}
+        Rule::Nnm if manifest.spsa.is_some() => {
+            names.push("MoNNA (with SPSA, nnm is another name for nna)".into());
+        }
         Rule::Nna | Rule::Nnm => names.push("MoNNA".into()),
         rule => names.push(format!("the rule {rule}")),
     }

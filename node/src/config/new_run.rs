@@ -407,8 +407,11 @@ impl Prepared {
         self.manifest.subspace.slots_per_round = usual_slots(base.layout().dim());
         self.manifest.subspace.scales.clear();
         let fixed = self.manifest.spsa.filter(|spsa| spsa.fixed).map(|spsa| spsa.probes);
-        self.manifest.spsa =
-            Some(size::settings(&self.manifest, size::modelled_row_s(&*objective), fixed));
+        let settings = size::settings(&self.manifest, size::modelled_row_s(&*objective), fixed);
+        self.manifest.spsa = Some(rumormill::run::manifest::Spsa {
+            parameters: base.layout().dim() as u64,
+            ..settings
+        });
         self.task = TrainingTask::new(objective, &self.dataset, base);
         self.manifest.base_hash = self.task.hash_of(&self.task.base);
         self.search_learning_rate()

@@ -7,7 +7,7 @@ use rumormill::data::listed;
 use serde::Serialize;
 
 use super::design::{Design, Question, Tried};
-use super::judgment::Judgment;
+use super::judgment::{Judgment, Reference};
 use super::rule::StudyRule;
 use super::runner::Runner;
 use super::trial::{Case, Kind, Results, Variant};
@@ -41,6 +41,7 @@ pub(super) struct CaseLine {
     pub(super) grade: Grade,
     pub(super) end: End,
     pub(super) cost: f64,
+    reference: Reference,
     pub(super) limit: Option<f64>,
 }
 
@@ -72,7 +73,7 @@ pub(super) fn liars_text(count: usize) -> String {
 
 impl CaseLine {
     fn new(design: &Design, case: &Case, judgment: &Judgment) -> CaseLine {
-        let Judgment { grade, end, cost, limit, .. } = *judgment;
+        let Judgment { grade, end, cost, reference, limit, .. } = *judgment;
         let faulty = spelled(&design.topology, &case.liars);
         CaseLine {
             attack: case.name.clone(),
@@ -81,6 +82,7 @@ impl CaseLine {
             grade,
             end,
             cost,
+            reference,
             limit,
         }
     }
@@ -163,8 +165,8 @@ impl Answer {
             undefended: None,
         };
         let Some(case) = main else { return Ok(answer) };
-        answer.scores =
-            Kind::ALL.iter().filter_map(|&run| Scores::new(design, case, run, results)).collect();
+        let kinds = Kind::ALL.into_iter().filter(|&kind| case.trial(kind, 0).kind == kind);
+        answer.scores = kinds.filter_map(|run| Scores::new(design, case, run, results)).collect();
         for scores in answer.scores.iter_mut().filter(|scores| scores.run.has_rule()) {
             scores.honest_left_out.take_if(|_| answer.rule.file().is_some());
         }
@@ -175,13 +177,19 @@ impl Answer {
         // An own rule returns numbers, and does not tell whom it has left out.
         if answer.rule.file().is_none() {
             let seed = judgment.seed;
+            let run = case.trial(Kind::Attacked, seed).kind.name(true);
             answer.findings.push(match worst.breach(&design.topology, &case.liars) {
-                Some(_) => format!("In the attacked run with seed {seed}:"),
-                None => {
-                    format!("In the attacked run with seed {seed}, which has the highest cost:")
-                }
+                Some(_) => format!("In the {run} run with seed {seed}:"),
+                None => format!("In the {run} run with seed {seed}, which has the highest cost:"),
             });
             answer.findings.extend(worst.findings(&design.topology, &case.liars));
+        }
+        if case.liars.is_empty() {
+            answer.grade = judgment.grade;
+            answer.reason = judgment.reason;
+            return Ok(answer);
+        }
+        if answer.rule.file().is_none() {
             answer.findings.push(tolerance.of_rule());
         }
         answer.findings.push(tolerance.of_graph());
@@ -284,11 +292,13 @@ impl Answer {
             && !self.scores.is_empty()
         {
             let title = format!("held-out {}", design.criterion.scale.name());
-            writeln!(text, "--faulty {}", briefly(&design.topology, &case.liars))?;
+            if !case.liars.is_empty() {
+                writeln!(text, "--faulty {}", briefly(&design.topology, &case.liars))?;
+            }
             writeln!(text, "{title:22} {:>8} {:>8} {:>8}   {LEFT_OUT}", "mean", "worst", "best")?;
             for scores in &self.scores {
                 let [mean, worst, best, left_out] = scores.cells(design);
-                let name = scores.run.name();
+                let name = scores.run.name(design.criterion.has_liars);
                 writeln!(text, "{name:22} {mean:>8} {worst:>8} {best:>8}   {left_out}")?;
             }
             text += "\n";

@@ -22,7 +22,7 @@ const LOCAL_ONLY: &str = "algorithm baseline processes without_run export trace 
 const KEPT_DEFAULTS: [&str; 6] = ["method", "rates", "rounds", "seed", "seeds", "max_cost"];
 
 /// The papers' attacks, those that adapt to the defense, and two on the protocol.
-const USUAL_ATTACKS: [&str; 11] = [
+const USUAL_ATTACKS: [&str; 13] = [
     "sign-flip",
     "scaled-sign-flip",
     "alie",
@@ -32,6 +32,8 @@ const USUAL_ATTACKS: [&str; 11] = [
     "mirror",
     "push",
     "turncoat",
+    "anchor",
+    "credit",
     "silent",
     "equivocation",
 ];
@@ -50,9 +52,14 @@ pub(crate) struct StudyArgs {
     /// Folder for report.html, runs.csv and the settings [default: study, or study-2 and so on]
     #[arg(long, value_name = "FOLDER")]
     pub out: Option<PathBuf>,
-    /// Exit with 6 unless the defense holds
-    #[arg(long)]
-    pub check: bool,
+    /// Exit with 6 unless the defense holds. A LIMIT replaces --max-cost: it is the most that an attack may cost, in points of
+    /// accuracy, or in the units of another score
+    #[arg(long, value_name = "LIMIT", num_args = 0..=1)]
+    #[expect(
+        clippy::option_option,
+        reason = "that is clap's type for a flag whose value is optional"
+    )]
+    pub check: Option<Option<f64>>,
     /// Use real sockets instead of the simulator
     #[arg(long)]
     pub real: bool,
@@ -60,13 +67,14 @@ pub(crate) struct StudyArgs {
     /// file
     #[arg(long, value_delimiter = ',', default_values = USUAL_ATTACKS, conflicts_with = "faulty")]
     pub attacks: Vec<Attack>,
-    /// Try each attack with this number of liars, instead of searching for the fewest that break the run
-    #[arg(long, value_name = "COUNT", conflicts_with = "faulty", value_parser = clap::value_parser!(u16).range(1..))]
+    /// Try each attack with this number of liars, instead of searching for the fewest that break the run. With 0, the study
+    /// shows what the defense costs honest nodes
+    #[arg(long, value_name = "COUNT", conflicts_with = "faulty")]
     pub liars: Option<u16>,
     /// Repeat the study with each of these aggregation rules, such as nna,median,krum. A rule can be a Python file
     #[arg(long, value_delimiter = ',', conflicts_with = "selection")]
     pub rules: Vec<StudyRule>,
-    /// Repeat the study on Dirichlet shards with each of these parameters, such as 1,0.1
+    /// Repeat the study on Dirichlet shards with each of these parameters, such as 1,0.1. Among them, iid means alike shards
     #[arg(long, value_name = "ALPHAS", value_delimiter = ',', value_parser = dirichlet, conflicts_with = "shards")]
     pub dirichlet: Vec<Shards>,
     /// Let nodes crash in each run, and return: COUNT:FROM-TO or @NODE,@NODE:FROM-TO, in percent of the run. Without -TO, they
@@ -91,7 +99,7 @@ pub(crate) struct StudyArgs {
 }
 
 fn dirichlet(alpha: &str) -> Result<Shards> {
-    Ok(format!("dirichlet:{alpha}").parse()?)
+    Ok(if alpha == "iid" { alpha.parse()? } else { format!("dirichlet:{alpha}").parse()? })
 }
 
 fn is_local_only(flag: &Arg) -> bool {
@@ -125,6 +133,10 @@ impl StudyArgs {
             "--max-cost must be above 0 and at most 100",
         )?;
         refuse_if(
+            self.check.flatten().is_some_and(|limit| !(limit > 0.0 && limit.is_finite())),
+            "the limit of --check must be a number above 0, such as 2 for two points of accuracy",
+        )?;
+        refuse_if(
             self.local.quic && !self.real,
             "--quic needs --real, because the simulator has no sockets",
         )?;
@@ -153,6 +165,11 @@ impl StudyArgs {
     pub(super) fn path_of(&self, name: &str) -> PathBuf {
         let written = self.functions.as_ref().map(|folder| folder.join(name));
         written.filter(|path| path.exists()).unwrap_or_else(|| name.into())
+    }
+
+    /// Whether the user has chosen the attacks.
+    pub(super) fn has_given_attacks(&self) -> bool {
+        self.local.given.value_source("attacks") != Some(ValueSource::DefaultValue)
     }
 
     /// Whether `rumormill.study` has started this program.

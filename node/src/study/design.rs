@@ -157,6 +157,9 @@ impl Design {
 
 /// The attacks of these liars, in words.
 fn name(liars: &Liars) -> String {
+    if liars.is_empty() {
+        return "none".into();
+    }
     let names = BTreeSet::from_iter(liars.values().map(Attack::to_string));
     Vec::from_iter(names).join(" and ")
 }

@@ -111,7 +111,7 @@ fn conduct(runner: &Runner, design: &Design) -> Result<u8> {
     crate::console::report(args.local.json, &object, &text)?;
     Ok(match grade {
         _ if !is_finished => STOPPED,
-        Some(Grade::Unclear | Grade::Fails) if args.check => DOES_NOT_HOLD,
+        Some(Grade::Unclear | Grade::Fails) if args.check.is_some() => DOES_NOT_HOLD,
         _ => 0,
     })
 }
@@ -141,6 +141,7 @@ fn run_trials(
 ) -> Result<()> {
     // Real nodes use all cores already.
     let threads = if runner.args.real { 1 } else { cores() };
+    let mut done = 0;
     for stage in 1.. {
         let missing = design.missing(results);
         if missing.is_empty() || runner.is_stopped() {
@@ -161,12 +162,15 @@ fn run_trials(
                     End::Finished => design.criterion.scale.measure.text(outcome.score),
                     end => end.to_string(),
                 };
-                let what =
-                    format!("{} {}", trial.kind.name(), briefly(&design.topology, &trial.liars));
+                let what = format!(
+                    "{} {}",
+                    trial.kind.name(!trial.liars.is_empty()),
+                    briefly(&design.topology, &trial.liars)
+                );
                 say!(
                     "run {} of {} ({}, seed {}{}): {result}",
-                    bar.position(),
-                    missing.len(),
+                    done + bar.position(),
+                    done + missing.len() as u64,
                     what.trim_end(),
                     trial.seed,
                     variant_words(runner, trial)
@@ -178,6 +182,7 @@ fn run_trials(
         parallel(threads, &missing, |trial| {
             run(trial).inspect_err(|_| runner.stop.store(true, Ordering::Relaxed))
         })?;
+        done += bar.position();
     }
     Ok(())
 }

@@ -57,7 +57,7 @@ pub(super) fn files(
         if let Some(case) = &answer.main {
             page += &main_case(design, answer, case, &mut plots)?;
         }
-        if !answer.cases.is_empty() {
+        if !answer.cases.is_empty() && design.criterion.has_liars {
             writeln!(page, "<h2>Attacks by liars{}</h2>", escape(&answer.variant_note(design)))?;
             page += &plots.keep("attacks", "svg", heat_map(design, answer)?);
         }
@@ -85,11 +85,16 @@ fn main_case(
             Kind::Undefended => figures::RED,
         };
         series.push(Series {
-            name: scores.run.name(),
+            name: scores.run.name(design.criterion.has_liars),
             color,
             runs: scores.outcomes.iter().collect(),
         });
-        write!(rows, "<tr><td>{}<td>{}", scores.run.name(), scores.cells(design).join("<td>"))?;
+        write!(
+            rows,
+            "<tr><td>{}<td>{}",
+            scores.run.name(design.criterion.has_liars),
+            scores.cells(design).join("<td>")
+        )?;
     }
     let mut findings = String::new();
     for finding in &answer.findings {

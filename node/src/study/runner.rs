@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use anyhow::{Result, anyhow, ensure};
 use parking_lot::Mutex;
-use rumormill::aggregation::Rule;
+use rumormill::aggregation::{Mean, Rule};
 use rumormill::data::shard::Shards;
 use rumormill::run::manifest::{Founders, Manifest};
 use rumormill::spsa::size::RoundPlan;
@@ -18,6 +18,7 @@ use super::python::{Function, PythonAttack, PythonRule, Role};
 use super::rule::StudyRule;
 use super::trial::{Kind, Trial, Variant};
 use super::{real, simulated};
+use crate::config::prepared::Prepared;
 use crate::config::roles::Attack;
 use crate::console::usage;
 use crate::jobs::local::args::LocalArgs;
@@ -30,15 +31,13 @@ use crate::verdict::outcome::{End, Outcome};
 struct PlanKey {
     variant: Variant,
     seed: u64,
-    is_defended: bool,
 }
 
 /// A plan, once the first thread that needs it has made it.
 type PlanSlot = Arc<Mutex<Option<LocalPlan>>>;
 
-/// Each plan has a copy of the data, so only this number of them is kept. Trials come by seed, and
-/// each seed has two plans.
-const PLANS_MAX: usize = 6;
+/// Each plan has a copy of the data, so only this number of them is kept. Trials come by seed.
+const PLANS_MAX: usize = 4;
 
 /// Runs the trials of a study, on any thread.
 pub(super) struct Runner {
@@ -68,7 +67,7 @@ impl Runner {
 
     /// The clean plan of a variant, with the first seed.
     pub(super) fn first_plan(&self, variant: Variant) -> Result<LocalPlan> {
-        self.plan(PlanKey { variant, seed: self.args.local.run.seed(), is_defended: true })
+        self.plan(PlanKey { variant, seed: self.args.local.run.seed() })
     }
 
     /// The aggregation rule of a variant.
@@ -116,7 +115,7 @@ impl Runner {
         }
     }
 
-    fn make_plan(&self, PlanKey { variant, seed, is_defended }: PlanKey) -> Result<LocalPlan> {
+    fn make_plan(&self, PlanKey { variant, seed }: PlanKey) -> Result<LocalPlan> {
         let mut run = with_earlier_model(&self.args.local.run);
         run.seed = Some(seed);
         run.shards = self.shards(variant);
@@ -124,10 +123,10 @@ impl Runner {
             run.selection = Some(*rule);
         }
         // As in `local`, SPSA has MoNNA without audits.
-        run.is_defended = is_defended && !run.is_spsa();
-        if !is_defended {
-            run.selection = Some(Rule::Mean);
-            run.audits = Some(0);
+        run.is_defended = !run.is_spsa();
+        if run.is_spsa() {
+            // With the mean, members would otherwise probe a third as often.
+            run.redundancy.get_or_insert(Rule::Nna.usual_redundancy());
         }
         let args = LocalArgs { run, faulty: Vec::new(), ..LocalArgs::clone(&self.args.local) };
         let id = |node| if self.args.real { real::id(seed, node) } else { simulated::id(node) };
@@ -135,8 +134,7 @@ impl Runner {
         let mut plan = LocalPlan::new(&args, &self.topology, founders)?;
         let manifest = &mut plan.prepared.manifest;
         manifest.lab = true;
-        manifest.subspace.overrides.is_unclipped = !is_defended && manifest.sparse.is_none();
-        if is_defended && self.own_rule(variant).is_some() {
+        if self.own_rule(variant).is_some() {
             share_all_directions(manifest)?;
         }
         Ok(plan)
@@ -148,12 +146,14 @@ impl Runner {
             return Ok(None);
         }
         let Trial { variant, seed, kind, .. } = *trial;
-        let mut plan =
-            self.plan(PlanKey { variant, seed, is_defended: kind != Kind::Undefended })?;
+        let mut plan = self.plan(PlanKey { variant, seed })?;
         plan.liars.clone_from(&trial.liars);
         plan.abstaining.clone_from(&trial.abstaining);
         let manifest = &mut plan.prepared.manifest;
         manifest.subspace.overrides.trusts_all = kind == Kind::Silent && manifest.sparse.is_none();
+        if kind == Kind::Undefended {
+            take_defense(manifest);
+        }
         let functions = self.give_functions(&mut plan, trial);
         let failure = || {
             let of_model = || plan.prepared.task.learner.failure();
@@ -191,10 +191,23 @@ impl Runner {
         let rule = self.own_rule(trial.variant).filter(|_| trial.kind.has_rule());
         let rule = rule.map(|file| new(Role::Rule, file));
         if let Some(function) = &rule {
-            let overrides = &mut plan.prepared.manifest.subspace.overrides;
-            overrides.rule = Some(Arc::new(PythonRule::new(Arc::clone(function))));
+            let Prepared { manifest, task, .. } = &mut plan.prepared;
+            let rule = PythonRule::new(Arc::clone(function), manifest.basis(), task.base.clone());
+            manifest.subspace.overrides.rule = Some(Arc::new(rule));
         }
         attacks.into_values().chain(rule).collect()
+    }
+}
+
+/// Lets a run take the plain mean, without clipping or audits. Its members measure as before.
+fn take_defense(manifest: &mut Manifest) {
+    manifest.subspace.audit_permille = 0;
+    match &mut manifest.sparse {
+        Some(sparse) => sparse.monna = false,
+        None => {
+            manifest.subspace.overrides.rule = Some(Arc::new(Mean));
+            manifest.subspace.overrides.is_unclipped = true;
+        }
     }
 }
 

@@ -16,7 +16,7 @@ use super::python::{self, sources};
 use super::runner::Runner;
 use super::trial::{Trial, Variant};
 use crate::config::fault::fits;
-use crate::config::roles::{Attack, Nodes, Role, cast};
+use crate::config::roles::{Attack, Liars, Nodes, Role, cast};
 use crate::console::{refuse_if, subject, usage};
 use crate::jobs::local::links;
 use crate::program::process::words;
@@ -73,7 +73,12 @@ pub(super) fn design(runner: &Runner) -> Result<Design> {
         tolerated: plan.prepared.manifest.faulty_of(nodes),
         variants,
         seeds: args.all_seeds(),
-        criterion: Criterion { scale, max_cost: args.max_cost },
+        criterion: Criterion {
+            limit: args.check.flatten().map(|limit| scale.of_number(limit)),
+            scale,
+            max_cost: args.max_cost,
+            has_liars: args.liars != Some(0),
+        },
     })
 }
 
@@ -82,7 +87,15 @@ fn question(Runner { args, topology, .. }: &Runner, manifest: &Manifest) -> Resu
     if !args.local.faulty.is_empty() {
         return Ok(Question::Given(cast(&args.local.faulty, topology).map_err(usage)?));
     }
+    if args.liars == Some(0) {
+        return Ok(Question::Given(Liars::new()));
+    }
     let mut attacks = args.attacks.clone();
+    if !args.has_given_attacks() {
+        attacks.retain(|attack| {
+            !attack.fault().kind.needs_directions() || fits(attack.fault(), manifest).is_ok()
+        });
+    }
     let needs_labels =
         |attack: &Attack| attack.fault().kind.flips_labels() && manifest.has_program();
     if !attacks.iter().all(needs_labels) {

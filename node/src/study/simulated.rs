@@ -223,6 +223,7 @@ fn follow(
         let all = witness.state().rounds(&network.manifest);
         let stride = all.div_ceil(CURVE_POINTS);
         if !goes_on || rounds >= curve[curve.len() - 1].0 + stride {
+            curve.pop_if(|(last, _)| *last == rounds);
             curve.push((rounds, score(network, first)));
         }
         if !goes_on {

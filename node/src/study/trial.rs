@@ -29,12 +29,14 @@ impl Kind {
         matches!(self, Kind::Clean | Kind::Attacked)
     }
 
-    pub(super) fn name(self) -> &'static str {
+    /// What people call it, in a run that `has_liars` or has none.
+    pub(super) fn name(self, has_liars: bool) -> &'static str {
         match self {
             Kind::Clean => "clean",
             Kind::Silent => "liars abstain",
             Kind::Attacked => "attacked",
-            Kind::Undefended => "attacked, no defense",
+            Kind::Undefended if has_liars => "attacked, no defense",
+            Kind::Undefended => "no defense",
         }
     }
 }
@@ -68,7 +70,14 @@ pub(super) struct Trial {
 
 impl Case {
     /// One of its runs. It leaves out what does not matter to that run, so cases share their trials.
+    ///
+    /// Without liars, the clean run is judged against the one without a defense.
     pub(super) fn trial(&self, kind: Kind, seed: u64) -> Trial {
+        let kind = match kind {
+            Kind::Attacked if self.liars.is_empty() => Kind::Clean,
+            Kind::Silent if self.liars.is_empty() => Kind::Undefended,
+            kind => kind,
+        };
         let mut trial = Trial {
             variant: self.variant,
             kind,
@@ -101,7 +110,10 @@ impl Trial {
         let roles = liars.iter().map(|(node, attack)| format!(" @{node}:{attack}"));
         let nodes =
             String::from_iter(roles.chain(abstaining.iter().map(|node| format!(" @{node}"))));
-        format!("{}{nodes}; seed {seed}; rule {rule}; shards {shards}", kind.name())
+        format!(
+            "{}{nodes}; seed {seed}; rule {rule}; shards {shards}",
+            kind.name(!liars.is_empty())
+        )
     }
 
     /// What the keys of all trials with this attack contain.

@@ -107,6 +107,11 @@ impl Scale {
         }
     }
 
+    /// The difference of scores that a user means by a number. It is the inverse of [`Scale::number`].
+    pub(crate) fn of_number(&self, number: f64) -> f64 {
+        if self.measure == Measure::Accuracy { number / 100.0 } else { number }
+    }
+
     /// A difference of scores, for a table. Accuracies are in percentage points.
     pub(crate) fn number(&self, difference: f64) -> String {
         match self.measure {

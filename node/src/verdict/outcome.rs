@@ -5,7 +5,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::config::roles::{Liars, NAMED_MAX, label};
 use crate::daemon::report::summary::NodeSummary;
-use crate::daemon::report::treatment::Treatment;
+use crate::daemon::report::treatment::{FailedTest, Treatment};
 
 /// How a run has ended for its honest nodes.
 #[derive(
@@ -144,9 +144,14 @@ impl Outcome {
     /// for all honest nodes.
     pub(crate) fn findings(&self, topology: &Topology, liars: &Liars) -> Vec<String> {
         let of_liar = |(&node, attack)| {
-            let fate = self.members.get(node).and_then(|member| self.fate(member));
+            let member: Option<&Treatment> = self.members.get(node);
+            let fate = member.and_then(|member| self.fate(member));
             let fate = fate.unwrap_or_else(|| "neither left out nor excluded".into());
-            format!("Faulty {} ({attack}) was {fate}.", label(topology, node))
+            let weight = member.and_then(|member| member.weight).filter(|weight| *weight > 0.0);
+            let weight = weight.map_or(String::new(), |weight| {
+                format!(" It had {:.0} % of an average node's weight.", 100.0 * weight)
+            });
+            format!("Faulty {} ({attack}) was {fate}.{weight}", label(topology, node))
         };
         let mut findings = match liars.len() {
             ..=NAMED_MAX => liars.iter().map(of_liar).collect(),
@@ -168,15 +173,20 @@ impl Outcome {
         findings
     }
 
-    fn fate(&self, own: &Treatment) -> Option<String> {
-        let left_out = own.left_out_by_round.map(|first| {
-            format!(
-                "left out in {} of {} rounds (starting no later than round {first})",
-                own.rounds_left_out, self.rounds
-            )
+    fn fate(&self, member: &Treatment) -> Option<String> {
+        let left_out = member.left_out_by_round.map(|first| {
+            let by_test = |failed: &FailedTest| {
+                let FailedTest { test, rounds, first_round, last_round } = failed;
+                format!("by {test} in {rounds}, from round {first_round} to {last_round}")
+            };
+            let when = match &member.left_out_by[..] {
+                [] => format!("starting no later than round {first}"),
+                tests => Vec::from_iter(tests.iter().map(by_test)).join("; "),
+            };
+            format!("left out in {} of {} rounds ({when})", member.rounds_left_out, self.rounds)
         });
         let excluded =
-            own.excluded_from_round.map(|round| format!("excluded from round {round} on"));
+            member.excluded_from_round.map(|round| format!("excluded from round {round} on"));
         left_out.into_iter().chain(excluded).reduce(|first, then| format!("{first} and {then}"))
     }
 }

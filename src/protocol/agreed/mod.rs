@@ -118,6 +118,9 @@ impl HeightOutcome {
             MethodOutcome::Subspace(own) => {
                 own.reputation.forget(place.index());
                 own.rejected.retain(|origin| *origin != place);
+                if let Some(momenta) = &mut own.momenta {
+                    Arc::make_mut(momenta).forget(place);
+                }
             }
             MethodOutcome::Sparse(own) => own.forget(place),
         }

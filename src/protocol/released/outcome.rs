@@ -52,6 +52,9 @@ const ROUND_SIZE: f64 = -10.0;
 /// The section with the members that ratings have rejected.
 const REJECTED: f64 = -11.0;
 
+/// The section with the members' weights and momenta, from protocol 25 on.
+const MOMENTA: f64 = -12.0;
+
 /// The fields of the sparse method that protocol 20 has. All its records are references.
 struct Sparse20<T>(T);
 
@@ -207,6 +210,9 @@ impl Encode for HeightOutcome {
         if !first.rejected.is_empty() {
             (REJECTED, &first.rejected).encode(encoder)?;
         }
+        if !first.weights.is_empty() {
+            (MOMENTA, &first.weights, &first.momenta).encode(encoder)?;
+        }
         (first.lengths.squares, &first.audits, &self.distrusted, &first.reputation).encode(encoder)
     }
 }
@@ -271,6 +277,9 @@ impl<Context> Decode<Context> for HeightOutcome {
         }
         if next == REJECTED {
             (first.rejected, next) = Decode::decode(decoder)?;
+        }
+        if next == MOMENTA {
+            (first.weights, first.momenta, next) = Decode::decode(decoder)?;
         }
         first.lengths.squares = next;
         (first.audits, distrusted, first.reputation) = Decode::decode(decoder)?;

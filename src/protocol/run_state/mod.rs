@@ -24,7 +24,7 @@ use std::sync::Arc;
 
 use bincode::{Decode, Encode};
 
-use super::agreed::{Conclusion, HeightOutcome};
+use super::agreed::{Conclusion, HeightOutcome, MethodOutcome};
 use super::rules::Rules;
 use crate::base::digest::ChainDigest;
 use crate::base::id::{Height, NodeId, Origin};
@@ -93,6 +93,7 @@ impl RunState {
             next.failed_audits.remove(&place);
             outcome.forget(place);
         }
+        next.drop_momenta();
         next.outcomes.push_back(Arc::new(outcome));
         for origin in self.removed(block).chain(next.departed(rules)) {
             Arc::make_mut(&mut next.roster).retire(origin, Height(effective));
@@ -109,6 +110,16 @@ impl RunState {
             next.equivocators.entry(*origin).or_insert(self.certified);
         }
         next
+    }
+
+    /// Drops the members' momenta from the last outcome. They are large, and only the next height needs them.
+    fn drop_momenta(&mut self) {
+        if let Some(last) = self.outcomes.back_mut()
+            && matches!(&last.method, MethodOutcome::Subspace(method) if method.momenta.is_some())
+            && let MethodOutcome::Subspace(method) = &mut Arc::make_mut(last).method
+        {
+            method.momenta = None;
+        }
     }
 
     /// Drops what neither later heights nor a snapshot need.

@@ -48,7 +48,8 @@ impl Snapshot {
 
     /// The snapshot of a finished run. No later height looks back, so it has no records.
     pub fn of_end(state: &RunState) -> Snapshot {
-        let state = RunState { chains: [state.chain()].into(), ..state.clone() };
+        let mut state = RunState { chains: [state.chain()].into(), ..state.clone() };
+        state.drop_momenta();
         Snapshot { state, heights: Vec::new() }
     }
 

@@ -3,9 +3,10 @@
 use serde::{Deserialize, Serialize};
 
 use super::check::{check_ranges, require};
-use super::{Manifest, ManifestError, MethodKind};
+use super::{Manifest, ManifestError, MethodKind, is_default};
 use crate::aggregation::Rule;
 use crate::base::float::pow2_f64;
+use crate::spsa::monna;
 
 /// The probes of the first rounds. The sizes of later ones follow the members' speed and links.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -20,6 +21,10 @@ pub struct Spsa {
     /// The width of probes.
     #[serde(default)]
     pub width: Width,
+    /// The number of the model's parameters, and so the length of a member's [momentum](crate::spsa::monna).
+    /// With zero, members rate each other instead.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub parameters: u64,
 }
 
 /// The width ε of probes, as a binary logarithm.
@@ -57,10 +62,23 @@ impl Default for Width {
 }
 
 impl Manifest {
-    /// Whether members [rate](crate::spsa::rating) each other's records. That is a part of SPSA's MoNNA.
-    pub fn has_ratings(&self) -> bool {
+    /// Whether the run has SPSA with its default defense. That has [momenta](monna) where they fit, and
+    /// [ratings](crate::spsa::rating) elsewhere.
+    pub fn has_spsa_defense(&self) -> bool {
         let is_monna = matches!(self.subspace.selection, Rule::Nna | Rule::Nnm);
         self.spsa.is_some() && is_monna && self.subspace.overrides.rule.is_none()
+    }
+
+    /// Whether the run begins with momenta.
+    pub fn has_momenta(&self) -> bool {
+        self.momentum_len(0).is_some()
+    }
+
+    /// The length of each member's momentum in a height with this number of members. `None` if it has no momenta.
+    pub fn momentum_len(&self, members: usize) -> Option<usize> {
+        let parameters = self.spsa?.parameters;
+        let fits = monna::fits(members.max(self.founders.count()), parameters);
+        (fits && self.has_spsa_defense() && self.ruleset().momenta).then_some(parameters as usize)
     }
 
     /// Whether the run waits, within bounds, for members that are slow or far away.

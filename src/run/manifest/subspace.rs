@@ -7,10 +7,11 @@ use smart_default::SmartDefault;
 
 use super::check::{ROWS_MAX, check_ranges, require};
 use super::{DataMode, Manifest, ManifestError, MethodKind};
-use crate::aggregation::{Aggregator, Opposition, Rule};
+use crate::aggregation::{Aggregator, Cosines, Opposition, Rule};
 use crate::consensus::roster::ROSTER_LEN_MAX;
 use crate::data::shard::Shards;
 use crate::model::direction::{Basis, PAGE_SLOTS, usual_shared_slots};
+use crate::spsa::monna::Parts;
 
 /// Maximum number of steps that a member takes in a round.
 pub const LOCAL_STEPS_MAX: u16 = 1024;
@@ -103,16 +104,21 @@ pub struct Overrides {
     pub is_unclipped: bool,
     /// Whether no member is left out, to show what a defense without mistakes would reach.
     pub trusts_all: bool,
+    /// The parts of SPSA's defense that act.
+    pub parts: Parts,
 }
 
 impl PartialEq for Overrides {
     fn eq(&self, other: &Overrides) -> bool {
-        let Overrides { rule, is_unclipped, trusts_all } = self;
+        let Overrides { rule, is_unclipped, trusts_all, parts } = self;
         let is_same_rule = match (rule, &other.rule) {
             (Some(own), Some(other)) => Arc::ptr_eq(own, other),
             (own, other) => own.is_none() && other.is_none(),
         };
-        is_same_rule && *is_unclipped == other.is_unclipped && *trusts_all == other.trusts_all
+        is_same_rule
+            && *is_unclipped == other.is_unclipped
+            && *trusts_all == other.trusts_all
+            && *parts == other.parts
     }
 }
 
@@ -182,8 +188,8 @@ impl Manifest {
 
     /// The aggregation rule.
     pub fn rule(&self) -> &dyn Aggregator {
-        if self.has_ratings() {
-            return &Opposition;
+        if self.has_spsa_defense() {
+            return if self.has_momenta() { &Cosines } else { &Opposition };
         }
         match &self.subspace.overrides.rule {
             Some(own) => &**own,

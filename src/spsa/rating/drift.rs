@@ -18,10 +18,10 @@
 
 use std::collections::BTreeMap;
 
-use super::median;
 use crate::base::id::{NodeId, Slot};
 use crate::model::direction::{BLOCK_PARAMETERS, PAGE_SLOTS, Page};
 use crate::model::hadamard;
+use crate::spsa::median;
 
 /// The numbers of a sketch. They keep a length to within a few percent.
 const SKETCH_LEN: usize = 2048;

@@ -18,8 +18,8 @@
 use std::collections::BTreeMap;
 
 use super::job::Objections;
-use super::median;
 use crate::base::id::NodeId;
+use crate::spsa::median;
 
 /// What remains of a mean when a job is added.
 const DECAY: f64 = 0.9;

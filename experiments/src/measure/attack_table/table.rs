@@ -55,7 +55,7 @@ impl Row {
         let [honest, faulty] = [true, false].map(|is_honest| {
             let nodes =
                 (0..outcome.members.len()).filter(|node| honest.contains(node) == is_honest);
-            Vec::from_iter(nodes.map(|node| outcome.members[node]))
+            Vec::from_iter(nodes.map(|node| outcome.members[node].clone()))
         });
         let excluded = |nodes: &[Treatment]| {
             Vec::from_iter(nodes.iter().filter_map(|node| node.excluded_from_round))

@@ -10,7 +10,7 @@ use anyhow::{Context, Result};
 use clap::{Args, Command, FromArgMatches};
 use rumormill::base::id::NodeId;
 use rumormill::fault::Fault;
-use rumormill::fault::value_attack::OwnAttack;
+use rumormill::fault::own::OwnAttack;
 use rumormill::protocol::Config;
 use rumormill::run::manifest::Founders;
 use rumormill::subspace::projected_gradient::Gradient;

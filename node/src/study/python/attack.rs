@@ -2,11 +2,10 @@
 
 use std::sync::Arc;
 
-use rumormill::base::id::Round;
-use rumormill::fault::value_attack::OwnAttack;
+use rumormill::fault::own::{Knowledge, OwnAttack};
 use serde_json::json;
 
-use super::function::{Function, hexadecimal};
+use super::function::{Function, Space, hexadecimal};
 
 /// The liars with one file share its function, so they can collude.
 pub(crate) struct PythonAttack {
@@ -17,14 +16,17 @@ pub(crate) struct PythonAttack {
 }
 
 impl OwnAttack for PythonAttack {
-    fn forge(&self, honest: &[Vec<f64>], round: Round, columns: &[u64]) -> Vec<f64> {
-        let numbers = Vec::from_iter(columns.iter().map(|column| column.to_le_bytes()));
+    fn forge(&self, honest: &[Vec<f64>], known: &Knowledge<'_>) -> Vec<f64> {
+        let numbers = Vec::from_iter(known.columns.iter().map(|column| column.to_le_bytes()));
         let keywords = json!({
-            "round": round.0,
+            "round": known.round.0,
+            "rounds": known.rounds,
             "liar": self.liar,
             "liars": self.liars,
             "columns": hexadecimal(numbers.as_flattened()),
         });
-        self.function.call(honest, keywords).unwrap_or_else(|| vec![0.0; columns.len()])
+        let space = known.model.map(|(model, directions)| Space { model, directions });
+        // Without an answer, the function has failed or the study has ended. The run is then discarded.
+        self.function.call(honest, keywords, space).unwrap_or_else(|| vec![0.0; numbers.len()])
     }
 }

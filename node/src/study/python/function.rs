@@ -7,6 +7,8 @@ use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
+use rumormill::model::params::State;
+use rumormill::spsa::probe::Directions;
 use serde_json::Value;
 
 use crate::program::process::Process;
@@ -26,6 +28,38 @@ pub(crate) enum Role {
     Rule,
 }
 
+/// The weights' space, about which a function may ask while it is called.
+#[derive(Clone, Copy)]
+pub(super) struct Space<'a> {
+    pub(super) model: &'a State,
+    /// The directions of the call's columns.
+    pub(super) directions: Directions<'a>,
+}
+
+impl Space<'_> {
+    /// Answers a line of the host, if that is a question. The host has checked the length of its array.
+    fn answer(&self, line: &str) -> Option<Vec<f64>> {
+        let (question, digits) = line.split_once(' ')?;
+        let parameters = self.model.layout().dim();
+        match question {
+            "weights" => Some(self.model.to_vec().into_iter().map(f64::from).collect()),
+            "project" => {
+                let vector = numbers_in(digits, parameters)?;
+                let mut vector = Vec::from_iter(vector.into_iter().map(|value| value as f32));
+                self.model.scale(&mut vector);
+                Some(self.directions.project(&vector))
+            }
+            "lift" => {
+                let columns = self.directions.slots.len();
+                let mut sum = self.directions.lift(&numbers_in(digits, columns)?, parameters);
+                self.model.scale(&mut sum);
+                Some(sum.into_iter().map(|value| f64::from(value) / columns as f64).collect())
+            }
+            _ => None,
+        }
+    }
+}
+
 /// The function of one file in one run. Its process starts with the first call.
 pub(crate) struct Function {
     role: Role,
@@ -39,6 +73,8 @@ pub(crate) struct Function {
     stop: Arc<AtomicBool>,
     process: Mutex<Option<Process>>,
     failure: OnceLock<String>,
+    /// Whether the user knows that it was given zeros for numbers that are not finite.
+    has_warned: AtomicBool,
 }
 
 impl Function {
@@ -59,6 +95,7 @@ impl Function {
             stop: Arc::clone(stop),
             process: Mutex::default(),
             failure: OnceLock::new(),
+            has_warned: AtomicBool::new(false),
         })
     }
 
@@ -69,22 +106,43 @@ impl Function {
 
     /// Its result for these equally long `rows`. It gets those of the `keywords` that it takes.
     /// `None` after a failure, and if the study ends first.
-    pub(super) fn call(&self, rows: &[Vec<f64>], mut keywords: Value) -> Option<Vec<f64>> {
+    pub(super) fn call(
+        &self,
+        rows: &[Vec<f64>],
+        mut keywords: Value,
+        space: Option<Space<'_>>,
+    ) -> Option<Vec<f64>> {
         let columns = rows.first().map_or(0, Vec::len);
-        // If the model has diverged, that is no mistake of the function.
-        let has_numbers = columns > 0 && rows.iter().flatten().all(|value| value.is_finite());
         let mut process = self.process.lock();
-        if !has_numbers || self.failure.get().is_some() || self.stop.load(Ordering::Relaxed) {
+        if columns == 0 || self.failure.get().is_some() || self.stop.load(Ordering::Relaxed) {
             return None;
         }
         keywords["rows"] = rows.len().into();
-        let numbers = Vec::from_iter(rows.iter().flatten().map(|value| value.to_le_bytes()));
-        let question = format!("{keywords} {}\n", hexadecimal(numbers.as_flattened()));
+        keywords["parameters"] = space.map(|space| space.model.layout().dim()).into();
+        let question = format!("{keywords} {}", line_of(&self.finite(rows)));
+        let ask = |process: &Process| self.ask(process, question, columns, space);
         let answer = match &*process {
-            Some(process) => self.ask(process, question, columns),
-            None => self.start().and_then(|new| self.ask(process.insert(new), question, columns)),
+            Some(process) => ask(process),
+            None => self.start().and_then(|new| ask(process.insert(new))),
         };
         answer.map_err(|problem| self.failure.set(problem)).ok()?
+    }
+
+    /// The numbers of all rows. An honest member abstains where its loss is not finite, which adds zero.
+    fn finite(&self, rows: &[Vec<f64>]) -> Vec<f64> {
+        let mut numbers = rows.concat();
+        for number in numbers.iter_mut().filter(|number| !number.is_finite()) {
+            *number = 0.0;
+            if !self.has_warned.swap(true, Ordering::Relaxed) {
+                say!(
+                    "warning: with seed {}, some honest values are not finite; the {} {} gets zeros in their places",
+                    self.seed,
+                    self.role,
+                    self.name
+                );
+            }
+        }
+        numbers
     }
 
     fn start(&self) -> Result<Process, String> {
@@ -110,12 +168,16 @@ impl Function {
         process: &Process,
         question: String,
         columns: usize,
+        space: Option<Space<'_>>,
     ) -> Result<Option<Vec<f64>>, String> {
         process.send(question)?;
         let asked = Instant::now();
         while !self.stop.load(Ordering::Relaxed) {
             if let Some(line) = process.line(Duration::from_millis(100))? {
-                return values_in(&line, columns).map(Some);
+                match space.and_then(|space| space.answer(&line)) {
+                    Some(numbers) => process.send(line_of(&numbers))?,
+                    None => return values_in(&line, columns).map(Some),
+                }
             }
             if asked.elapsed() > self.timeout {
                 return Err(format!(
@@ -135,15 +197,23 @@ pub(super) fn hexadecimal(bytes: &[u8]) -> String {
     String::from_utf8(digits).expect("digits")
 }
 
+fn line_of(numbers: &[f64]) -> String {
+    let bytes = Vec::from_iter(numbers.iter().map(|number| number.to_le_bytes()));
+    hexadecimal(bytes.as_flattened()) + "\n"
+}
+
+/// Reads exactly `count` numbers.
+fn numbers_in(digits: &str, count: usize) -> Option<Vec<f64>> {
+    let mut numbers = vec![[0; 8]; count];
+    hex::decode_to_slice(digits.trim_end(), numbers.as_flattened_mut()).ok()?;
+    Some(numbers.into_iter().map(f64::from_le_bytes).collect())
+}
+
 fn values_in(answer: &str, columns: usize) -> Result<Vec<f64>, String> {
-    let mut values = vec![[0; 8]; columns];
-    match answer.trim_end().split_once(' ') {
-        Some(("error", problem)) => Err(problem.into()),
-        Some(("values", digits))
-            if hex::decode_to_slice(digits, values.as_flattened_mut()).is_ok() =>
-        {
-            Ok(values.into_iter().map(f64::from_le_bytes).collect())
-        }
-        _ => Err("has given an answer that cannot be read; check --python".into()),
-    }
+    let values = match answer.trim_end().split_once(' ') {
+        Some(("error", problem)) => return Err(problem.into()),
+        Some(("values", digits)) => numbers_in(digits, columns),
+        _ => None,
+    };
+    values.ok_or_else(|| "has given an answer that cannot be read; check --python".into())
 }

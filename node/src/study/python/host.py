@@ -1,6 +1,7 @@
 """Calls a user's attack or rule for `rumormill study`. The arguments are the function's name, its file and the seed.
 
 A question is a line of JSON, a blank, and a matrix. An answer is a line with `values` or `error`, a blank, and the rest.
+Before it answers, a function may ask back with `weights`, `project` or `lift`, and gets a line with an array.
 Arrays are their bytes in hexadecimal, because decimal numbers would take longer than most attacks.
 """
 
@@ -9,6 +10,7 @@ import sys
 # With `-c`, Python searches the current folder first. A user's `random.py` there must not replace the real one.
 sys.path[:] = [folder for folder in sys.path if folder]
 
+import copy
 import importlib.util
 import inspect
 import io
@@ -74,6 +76,44 @@ def wish_list(function: Callable[..., Any]) -> Callable[[str], bool]:
     return lambda keyword: keyword != first and (takes_all or keyword in parameters)
 
 
+class Space:
+    """The weights' space during one call."""
+
+    def __init__(self, np: Any, parameters: int | None, columns: int) -> None:
+        self.np, self.parameters, self.columns = np, parameters, columns
+
+    def complete(self, offered: dict[str, Any], function: Callable[..., Any], wants: Callable[[str], bool]) -> None:
+        if self.parameters is None:
+            for keyword in ["weights", "parameters", "project", "lift"]:
+                if is_required(function, keyword):
+                    raise Mistake(f"asks for `{keyword}`, which the sparse method does not offer; use --method spsa")
+            return
+        offered.update(parameters=self.parameters, project=self.project, lift=self.lift)
+        if name == "attack" and wants("weights"):
+            offered["weights"] = self.ask("weights", [], 0)
+
+    def project(self, vector: Any) -> Any:
+        return self.ask("project", vector, self.parameters)
+
+    def lift(self, values: Any) -> Any:
+        return self.ask("lift", values, self.columns)
+
+    def ask(self, question: str, array: Any, length: int | None) -> Any:
+        numbers = self.np.asarray(array, dtype="<f8")
+        if numbers.shape != (length,):
+            raise ValueError(f"`{question}` takes {length} numbers, but has got the shape {numbers.shape}")
+        answer(question, numbers.tobytes().hex())
+        return self.np.frombuffer(bytearray.fromhex(questions.readline().decode()), "<f8")
+
+
+def is_required(function: Callable[..., Any], keyword: str) -> bool:
+    try:
+        parameters = list(inspect.signature(getattr(function, "forward", function)).parameters.values())
+    except (TypeError, ValueError):
+        return False
+    return any(each.name == keyword and each.default is each.empty and each.kind != each.VAR_KEYWORD for each in parameters[1:])
+
+
 class Liars:
     """What an attack can ask for, beyond the question itself."""
 
@@ -113,12 +153,17 @@ def serve() -> None:
     if not callable(function):
         raise Mistake("has no function `{}({})`; define one that returns {}".format(name, *FORMS[name]))
     wants, liars = wish_list(function), Liars(np)
+    state: dict[str, Any] = {}
     for line in questions:
         question, _, numbers = line.decode().rpartition(" ")
         offered = json.loads(question)
         matrix = np.frombuffer(bytearray.fromhex(numbers), "<f8").reshape(offered.pop("rows"), -1)
+        Space(np, offered.pop("parameters"), matrix.shape[1]).complete(offered, function, wants)
         if name == "attack":
             liars.complete(offered, wants)
+        else:
+            # A round is aggregated again when more records come. Only its decided records may leave a trace.
+            offered["state"] = state if offered.pop("is_decided") else copy.deepcopy(state)
         result = function(matrix, **{keyword: value for keyword, value in offered.items() if wants(keyword)})
         when = f" in round {offered['round']}" if "round" in offered else ""
         answer("values", checked(np, result, matrix.shape[1], when).tobytes().hex())

@@ -22,6 +22,7 @@ use crate::run::guard;
 use crate::run::manifest::Manifest;
 use crate::run::stopping::{Report, Stopping};
 use crate::spsa::lb8;
+use crate::spsa::monna::Weighing;
 use crate::spsa::rating::ballot::Ballot;
 use crate::spsa::size::RoundPlan;
 use crate::spsa::update::RoundUpdate;
@@ -52,7 +53,7 @@ const _: () = assert!(audit::WINDOW <= REMEMBERED_MIN, "verdicts follow from rem
 /// Number of bytes in a member's report before its [`Report`]: on the learning rate, on the size of rounds, and its ballot.
 fn before_loss(manifest: &Manifest) -> usize {
     if manifest.spsa.is_some() {
-        return rating::BALLOT_START + if manifest.has_ratings() { Ballot::LEN } else { 0 };
+        return rating::BALLOT_START + if manifest.has_spsa_defense() { Ballot::LEN } else { 0 };
     }
     if manifest.has_local_steps() { 1 + pace::REPORT_LEN } else { 1 }
 }
@@ -175,7 +176,7 @@ impl MethodRules for ProjectedRules {
             },
             watch: before.map(|own| own.watch.clone()).unwrap_or_default(),
             reputation: match before {
-                Some(before) if manifest.has_ratings() => before.reputation.totals(),
+                Some(before) if manifest.has_spsa_defense() => before.reputation.totals(),
                 Some(before) => before.reputation.values(),
                 None => Vec::new(),
             },
@@ -204,6 +205,7 @@ pub(super) fn conclude(
     updates: &[(u64, Arc<RoundUpdate>)],
     audited: Option<Audited<'_>>,
     search: Option<Arc<Search>>,
+    weighing: Option<&Weighing>,
 ) -> Conclusion {
     let (manifest, state, settings) = (&rules.manifest, records.state, records.settings);
     let SubspaceSettings { exponent, ref pace, .. } = *settings.subspace();
@@ -246,7 +248,10 @@ pub(super) fn conclude(
         (pace.usual, pace_next.usual),
         guard::least_step(state.learning_rate(manifest, 0), adjusts),
     );
-    let rejected = rating::rejected(manifest, records);
+    let rejected = match weighing {
+        Some(weighing) => weighing.rejected.clone(),
+        None => rating::rejected(manifest, records),
+    };
     let mut attendance = manifest
         .has_references()
         .then(|| references::attendance(manifest, records, updates, &rejected));
@@ -275,6 +280,8 @@ pub(super) fn conclude(
         size_next: spsa::next_size(manifest, records, &reports),
         watch: Watch::default(),
         rejected,
+        weights: weighing.map_or(Vec::new(), |weighing| weighing.weights.clone()),
+        momenta: weighing.map(|weighing| Arc::clone(&weighing.momenta)),
         reputation: reputation(manifest, records, updates),
     };
     let (exclusions, distrusted) = verdicts::judge(manifest, state, &mut own, rollback);
@@ -449,12 +456,15 @@ fn reputation(
     records: Records<'_>,
     updates: &[(u64, Arc<RoundUpdate>)],
 ) -> Reputation {
+    if manifest.has_momenta() {
+        return Reputation::default();
+    }
     let before = records.state.last().map(HeightOutcome::subspace);
     let mut reputation = before.map(|own| own.reputation.clone()).unwrap_or_default();
     let weightless = weightless(records.state, records.settings);
     let counts = |index: usize| weightless.binary_search(&Origin(index as u16)).is_err();
     for (_, update) in updates.iter().filter(|(_, update)| !update.trust.is_empty()) {
-        if manifest.has_ratings() {
+        if manifest.has_spsa_defense() {
             let faulty = manifest.faulty_of(records.settings.roster_len);
             Opposition::remember(&mut reputation, &update.trust, faulty);
         } else {

@@ -26,6 +26,7 @@ mod searching;
 mod spsa;
 mod subspace;
 mod verdicts;
+mod weighing;
 mod worker;
 
 use std::collections::BTreeMap;
@@ -39,6 +40,7 @@ use crate::protocol::deciding::Deciding;
 use crate::protocol::method::{Activity, Context, Method, Notice, View, Weights};
 use crate::protocol::run::Run;
 use crate::protocol::{Event, Input, Output, Stats, Tempo};
+use crate::spsa::monna::Weighing;
 pub(super) use agreed::ProjectedRules;
 use awaiting::Awaiting;
 use closing::Closing;
@@ -57,6 +59,8 @@ pub(super) struct ProjectedTraining {
     awaiting: Option<Awaiting>,
     worker: Worker,
     rating: Option<Rating>,
+    /// What MoNNA has found in the height that is being certified.
+    weighing: Option<Weighing>,
     stopwatch: Stopwatch,
     /// This node's part in the open heights.
     own: BTreeMap<u64, OwnHeight>,
@@ -75,6 +79,7 @@ impl ProjectedTraining {
             awaiting: run.rules.manifest.awaits_members().then(Awaiting::default),
             worker: Worker::new(run),
             rating: Rating::new(run),
+            weighing: None,
             stopwatch: Stopwatch::default(),
             own: BTreeMap::new(),
             convicted: BTreeMap::new(),
@@ -115,7 +120,10 @@ impl ProjectedTraining {
         while self.rounds.closed < rounds.end {
             self.close(run, self.rounds.closed, now);
         }
-        self.rounds.dirty.extend(rounds);
+        self.weighing = self.weigh(run, deciding);
+        // Later rounds take new weights at once, so that the model jumps only once.
+        let changed = if self.has_new_weights(deciding) { self.rounds.closed } else { rounds.end };
+        self.rounds.dirty.extend(rounds.start..changed);
         self.settle(run, deciding, out);
     }
 
@@ -203,6 +211,7 @@ impl Method for ProjectedTraining {
                 self.count_rounds(run, deciding);
             }
             Notice::Committed(exclusions) => {
+                self.weighing = None;
                 self.convict(deciding, exclusions, out);
                 self.roll_back(&run.rules, deciding, out);
                 self.return_to_best(&run.rules, deciding, out);
@@ -245,7 +254,8 @@ impl Method for ProjectedTraining {
             let after = searches.after(run, deciding, rules.first_round(height + 1));
             after.expect("its rounds are closed")
         });
-        agreed::conclude(rules, records, &self.updates_of(rules, height), audited, search)
+        let updates = self.updates_of(rules, height);
+        agreed::conclude(rules, records, &updates, audited, search, self.weighing.as_ref())
     }
 
     fn deadline(&self, node: Context<'_>, is_started: bool, is_recovering: bool) -> Option<Time> {
@@ -268,9 +278,10 @@ impl Method for ProjectedTraining {
         self.take_back_from(&node.run.rules, round).map(Change::all)
     }
 
-    fn weights(&self, _: Context<'_>, round: Round) -> Option<Weights> {
+    fn weights(&self, Context { run, deciding, .. }: Context<'_>, round: Round) -> Option<Weights> {
         let update = self.rounds.applied.get(&round.0)?;
-        Some(Weights { weights: update.weights.clone(), trust: update.trust.clone() })
+        let left_out = self.left_out(run, deciding, round, &update.weights).unwrap_or_default();
+        Some(Weights { weights: update.weights.clone(), trust: update.trust.clone(), left_out })
     }
 
     fn audit_scores(&self, node: Context<'_>) -> Vec<Option<f64>> {

@@ -36,7 +36,7 @@ pub(super) struct Rating {
 impl Rating {
     /// `None` if the run has no ratings.
     pub(super) fn new(run: &Run) -> Option<Rating> {
-        if !run.rules.manifest.has_ratings() {
+        if !run.rules.manifest.has_spsa_defense() {
             return None;
         }
         // Only this node can make this signature, and it is never sent.
@@ -74,6 +74,11 @@ impl ProjectedTraining {
     ) -> Option<RatingJob> {
         let manifest = &run.rules.manifest;
         let settings = deciding.settings(deciding.certified().checked_sub(1)?)?;
+        if manifest.momentum_len(settings.roster_len).is_some()
+            && !manifest.subspace.overrides.parts.ratings
+        {
+            return None;
+        }
         let duty = settings.subspace().duty.as_ref()?;
         let me = deciding.chain.origin_at(&run.me, settings)?;
         let Sample { rounds, new_heights } =
@@ -206,7 +211,7 @@ pub(super) fn rejected_so_far(run: &Run, deciding: &Deciding, records: Records<'
 /// The members that the ballots of a decided height reject.
 pub(super) fn rejected(manifest: &Manifest, records: Records<'_>) -> Vec<Origin> {
     let Records { state, settings, .. } = records;
-    if !manifest.has_ratings() {
+    if !manifest.has_spsa_defense() {
         return Vec::new();
     }
     let Some(duty) = &settings.subspace().duty else { return Vec::new() };

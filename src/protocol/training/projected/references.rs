@@ -104,7 +104,7 @@ pub(super) fn attendance(
             let finding = match rejected.contains(&origin) {
                 true if was_rejected(1) && was_rejected(2) => Finding::Useless,
                 true => Finding::Doubted,
-                false if manifest.has_ratings() => Finding::Opposed,
+                false if manifest.has_spsa_defense() => Finding::Opposed,
                 false => Finding::Distrusted,
             };
             attended.note((most == 0.0).then_some(finding));

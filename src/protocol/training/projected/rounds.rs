@@ -8,7 +8,6 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use super::ProjectedTraining;
-use super::rating::rejected_so_far;
 use super::records::{Records, weightless};
 use super::references::{self, Heard};
 use super::searching::Searches;
@@ -286,7 +285,7 @@ impl ProjectedTraining {
         let settings = deciding.settings(run.rules.height_of(round))?;
         let (records, within) = self.records_of(run, deciding, round)?;
         let outer_step = outer_step(&run.rules, round, &records, within);
-        let rejected = rejected_so_far(run, deciding, records);
+        let standing = self.standing(run, deciding, records);
         let is_mean =
             manifest.subspace.selection == Rule::Mean && manifest.subspace.overrides.rule.is_none();
         if is_mean && manifest.spsa.is_none() {
@@ -329,7 +328,8 @@ impl ProjectedTraining {
             faulty,
             excluded: &excluded,
             reputation: &settings.subspace().reputation,
-            rejected: &rejected,
+            rejected: &standing.rejected,
+            weights: &standing.weights,
         };
         let Some(values) = window.last() else { return Some(RoundUpdate::default()) };
         let mut choice = choose(manifest, &window, candidates);
@@ -340,7 +340,9 @@ impl ProjectedTraining {
         let has_weight = |origin: Origin| choice.weights[origin.index()] > 0.0;
         if manifest.spsa.is_some() {
             let values = self.probed_values(run, deciding, round, has_weight)?;
-            return Some(values.update(manifest, choice, faulty, settings.learning_rate_in(round)));
+            let learning_rate = settings.learning_rate_in(round);
+            let is_decided = deciding.certified_digest(settings.height).is_some();
+            return Some(values.update(manifest, choice, faulty, learning_rate, is_decided));
         }
         if manifest.ruleset().subspace.bounded_records && !values.senders().all(has_weight) {
             // Members without weight must not even shift the usual size of the assignments.

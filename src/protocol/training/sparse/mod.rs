@@ -243,7 +243,7 @@ impl Method for SparseTraining {
         for (origin, _, weight) in &outcome.counted {
             *weights.get_mut(origin.index())? = f64::from(weight.share) / f64::from(WHOLE_SHARE);
         }
-        Some(Weights { weights, trust })
+        Some(Weights { weights, trust, left_out: Vec::new() })
     }
 
     fn is_too_late(&self, origin: Origin) -> bool {
