@@ -10,11 +10,13 @@
 //! i is left out if  score_i < −chance  and  score_i < the usual score − margin
 //! ```
 //!
-//! This finds a plain lie in its first round. [The judges](crate::spsa::monna) find the others.
+//! This finds a plain lie in its first round. A member is also left out while the long mean of its scores
+//! is far below the usual one. That finds liars that stay just above zero, and keeps plain ones out near
+//! the optimum, where honest members hardly agree.
 
 use super::sums::Window;
 use super::trust::AVERAGING_CLIP;
-use super::{Aggregator, Choice, Limits, Momenta, upper_median};
+use super::{Aggregator, Choice, Limits, Momenta, Reputation, upper_median};
 use crate::base::id::Origin;
 
 /// The standard deviation of the cosine of two unrelated minibatches' gradients. More slots do not lower it.
@@ -27,8 +29,38 @@ const FEW_OTHERS: f64 = 9.0;
 /// Members with unlike rows oppose each other a little. A liar does so by this much more than is usual.
 const MARGIN: f64 = 0.15;
 
+/// What remains of a long mean after a round. It finds a member that turns within about 30 rounds.
+const DECAY: f64 = 0.98;
+
+/// A long mean has less noise than a score, so half of the margin is enough.
+const LONG_MARGIN: f64 = MARGIN / 2.0;
+
+/// A member needs this part of the usual long mean. Honest members with unlike rows have more.
+const AGREEMENT_MIN: f64 = 0.4;
+
 /// Leaves out the members that most others oppose, and averages the rest.
 pub struct Cosines;
+
+impl Cosines {
+    /// Whether a member's long mean has begun to fall behind, so that it has time to mend its records.
+    pub fn doubts(means: &[Option<f64>], member: Origin) -> bool {
+        let usual = upper_median(means.iter().flatten().copied()).unwrap_or(0.0);
+        means
+            .get(member.index())
+            .copied()
+            .flatten()
+            .is_some_and(|mean| mean < usual - LONG_MARGIN / 2.0)
+    }
+
+    /// Adds the scores of a certified round to the members' long means.
+    pub fn remember(reputation: &mut Reputation, scores: &[f64]) {
+        // A score is exactly zero if its member is away.
+        let means = reputation.totals_mut(scores.len()).zip(scores);
+        for (mean, score) in means.filter(|(_, score)| **score != 0.0) {
+            *mean = DECAY * *mean + (1.0 - DECAY) * score;
+        }
+    }
+}
 
 impl Aggregator for Cosines {
     fn uses_window(&self) -> bool {
@@ -54,15 +86,15 @@ impl Aggregator for Cosines {
     }
 
     fn choose(&self, momenta: &Momenta<'_>, faulty: usize) -> Choice {
-        choose(momenta, faulty, |_| Vec::new())
+        choose(momenta, faulty, |usual| (usual - LONG_MARGIN).min(AGREEMENT_MIN * usual))
     }
 }
 
-/// Weighs the members. `known` returns those of them that are left out for their past.
+/// Weighs the members. `least_reputation` is the lowest one with which a member counts, given the usual one.
 pub(super) fn choose(
     momenta: &Momenta<'_>,
     faulty: usize,
-    known: impl Fn(&[usize]) -> Vec<usize>,
+    least_reputation: fn(f64) -> f64,
 ) -> Choice {
     let window = Window::new(momenta);
     let members = window.members();
@@ -84,7 +116,7 @@ pub(super) fn choose(
     let usual = upper_median(members.iter().map(|&member| trust[member])).unwrap_or(0.0);
     opposed.retain(|&member| trust[member] < usual - MARGIN);
     opposed.sort_by(|&a, &b| trust[a].total_cmp(&trust[b]));
-    let known = known(&members);
+    let known = long_opposed(&members, momenta.reputation, least_reputation);
     opposed.retain(|member| !known.contains(member));
     opposed.splice(..0, known);
     // Members that are away cannot outvote anybody.
@@ -99,6 +131,20 @@ pub(super) fn choose(
 /// The variance of a score in a run with this number of `members`, as a share of one cosine's.
 pub(super) fn median_variance(members: usize) -> f64 {
     (FEW_OTHERS / members.saturating_sub(1) as f64).min(1.0)
+}
+
+/// The members whose `totals` are too low, from the lowest on.
+pub(super) fn long_opposed(
+    members: &[usize],
+    totals: &[Option<f64>],
+    least: fn(f64) -> f64,
+) -> Vec<usize> {
+    let total = |member: usize| totals.get(member).copied().flatten().unwrap_or(0.0);
+    let least = least(upper_median(members.iter().map(|&member| total(member))).unwrap_or(0.0));
+    let mut opposed = members.to_vec();
+    opposed.retain(|&member| total(member) < least);
+    opposed.sort_by(|&a, &b| total(a).total_cmp(&total(b)));
+    opposed
 }
 
 /// The member that is nearer than half of the others, and than `faulty` of them. `None` if the member

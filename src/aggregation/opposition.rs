@@ -64,17 +64,8 @@ impl Aggregator for Opposition {
     }
 
     fn choose(&self, momenta: &Momenta<'_>, faulty: usize) -> Choice {
-        cosines::choose(momenta, faulty, |members| long_opposed(members, momenta.reputation))
+        cosines::choose(momenta, faulty, |_| TOTAL_MIN)
     }
-}
-
-/// The members whose `totals` are too low, from the lowest on.
-fn long_opposed(members: &[usize], totals: &[Option<f64>]) -> Vec<usize> {
-    let total = |member: usize| totals.get(member).copied().flatten().unwrap_or(0.0);
-    let mut opposed = members.to_vec();
-    opposed.retain(|&member| total(member) < TOTAL_MIN);
-    opposed.sort_by(|&a, &b| total(a).total_cmp(&total(b)));
-    opposed
 }
 
 #[cfg(test)]
@@ -113,7 +104,7 @@ mod tests {
                 Opposition::remember(&mut reputation, scores, 1);
             }
         }
-        long_opposed(&[0, 1, 2, 3], &reputation.totals())
+        cosines::long_opposed(&[0, 1, 2, 3], &reputation.totals(), |_| TOTAL_MIN)
     }
 
     #[test]
@@ -139,7 +130,7 @@ mod tests {
             for _ in 0..20 {
                 Opposition::remember(&mut reputation, &scores, members / 4);
             }
-            long_opposed(&Vec::from_iter(0..members), &reputation.totals())
+            cosines::long_opposed(&Vec::from_iter(0..members), &reputation.totals(), |_| TOTAL_MIN)
         };
         assert_eq!((left_out(10), left_out(40)), (vec![], vec![0]));
     }

@@ -286,7 +286,7 @@ mod tests {
             assert_eq!(kind.to_string().parse(), Ok(kind));
         }
         assert_eq!(FaultKind::Sybil as usize + 1, FaultKind::all().count());
-        assert_eq!(FaultKind::all().filter(|kind| kind.is_value()).count(), 24);
+        assert_eq!(FaultKind::all().filter(|kind| kind.is_value()).count(), 37);
     }
 
     #[test]

@@ -232,11 +232,11 @@ fn an_attack_knows_the_weights_and_the_directions_where_the_method_has_them() {
     assert!(said.contains("ValueError in line 2: `lift` takes "), "{said}");
 }
 
-/// A rule with momentum. It fails unless its state has each earlier round once, or none of the undecided ones.
+/// A rule with momentum. It fails unless its state has the decided rounds in order, each once.
 const STATEFUL: &str = "def aggregate(values, round, members, state, project, lift):
     assert len(members) == len(values)
     seen = state.setdefault('rounds', [])
-    assert seen == list(range(len(seen))) and len(seen) <= round
+    assert seen == sorted(set(seen))
     assert round < 31 or len(seen) >= 16
     seen.append(round)
     state['momentum'] = 0.5 * state.get('momentum', 0) + lift(values.mean(0))

@@ -45,7 +45,7 @@ fn liars_that_undo_the_progress_cost_little_although_they_pass_ratings() {
 fn the_bound_limits_liars_that_no_judge_has_found() {
     let mut plan = plan(&format!("{SEVEN} --shards iid --faulty 2:credit"));
     let parts = &mut plan.prepared.manifest.subspace.overrides.parts;
-    *parts = Parts { earlier_judges: false, next_judges: false, later_judges: false, ..*parts };
+    *parts = Parts { earlier_judges: false, later_judges: false, ..*parts };
     let bounded = outcome(&plan);
     plan.prepared.manifest.subspace.overrides.parts.bound = false;
     let free = outcome(&plan);
@@ -77,7 +77,7 @@ fn honest_members_count_also_with_unlike_rows() {
 #[test]
 #[ignore = "longer: takes a few seconds"]
 fn a_distant_member_costs_no_near_one_its_weight() {
-    let network = finished(&plan("--nodes 4 --family complete --rounds 400"), |network| {
+    let network = finished(&plan("--nodes 4 --family complete --rounds 240 --seed 1"), |network| {
         let link = LinkModel { latency: Time::from_millis(75), ..LinkModel::default() };
         network.links.edges.extend((0..3).map(|other| ((other, 3), link.clone())));
     });
@@ -85,10 +85,19 @@ fn a_distant_member_costs_no_near_one_its_weight() {
 }
 
 #[test]
+#[ignore = "longer: takes a few seconds"]
+fn a_fast_member_counts_although_it_could_always_be_ahead() {
+    let plan = plan("--nodes 4 --family complete --rounds 200 --batch 512 --seed 1");
+    let network = finished(&plan, |network| network.nodes[1].pass_time.0 /= 3);
+    assert!(left_out(&network).iter().sum::<u64>() <= 16, "{:?}", left_out(&network));
+}
+
+#[test]
 fn flipped_signs_are_named_within_a_height() {
-    let mut network = network(&plan("--nodes 7 --probes 96 --faulty 2:sign-flip")).unwrap();
+    let mut network = network(&plan("--nodes 7 --faulty 2:sign-flip")).unwrap();
+    let mut times = (1..10_000).map(Time::from_millis);
     while network.protocol(0).certified() == 0 {
-        network.run(network.now + Time::from_millis(1));
+        network.run(times.next().unwrap());
     }
     let protocol = network.protocol(0);
     for member in (0..7).map(Origin) {

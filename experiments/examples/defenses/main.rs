@@ -45,7 +45,6 @@ enum Defense {
     NoCosines,
     NoBound,
     NoEarlierJudges,
-    NoNextJudges,
     NoLaterJudges,
     NoJudges,
     /// The default, and ratings with their ballots and drift
@@ -70,11 +69,9 @@ impl Defense {
             Defense::NoCosines => overrides.parts.cosines = false,
             Defense::NoBound => overrides.parts.bound = false,
             Defense::NoEarlierJudges => overrides.parts.earlier_judges = false,
-            Defense::NoNextJudges => overrides.parts.next_judges = false,
             Defense::NoLaterJudges => overrides.parts.later_judges = false,
             Defense::NoJudges => {
                 overrides.parts.earlier_judges = false;
-                overrides.parts.next_judges = false;
                 overrides.parts.later_judges = false;
             }
             Defense::WithRatings => overrides.parts.ratings = true,

@@ -8,16 +8,14 @@ import sys
 import tempfile
 from pathlib import Path
 
-ATTACKS = (
-    "sign-flip scaled-sign-flip zero random largest-opposing foe alie label-flip mimic stale drift sleeper clique mirror push"
-)
+ATTACKS = """sign-flip foe alie label-flip mimic random clique mirror frame turncoat relapse push inflate shrink rattle two-friends
+undertow anchor anchor:0.25 ambush credit pump sway turns scapegoat ballast ascent ascent:0.4 disguise"""
 
-# The number of nodes and of liars, the graph, and the probes per round if they are fixed.
+# The number of nodes and of liars, and the flag for their shards.
 CASES = {
-    f"{nodes}-{family}-{probes or 'full'}": (nodes, liars, family, probes)
-    for nodes, liars in [(7, 2), (10, 3), (19, 6), (40, 13)]
-    for family in ["ring", "complete"]
-    for probes in [96, None]
+    f"{nodes}-{shards}": (nodes, liars, "--shards=iid" if shards == "iid" else f"--dirichlet={shards}")
+    for nodes, liars in [(7, 2), (10, 3), (40, 13)]
+    for shards in ["iid", "1", "0.1"]
 }
 
 COLUMNS = "case run attack seed end score liars_rounds_left_out honest_rounds_left_out"
@@ -27,11 +25,10 @@ Row = dict[str, str]
 
 def study(program: str, case: str, attacks: list[str], seeds: range, flags: list[str]) -> list[Row]:
     """The runs of one study."""
-    nodes, liars, family, probes = CASES[case]
+    nodes, liars, shards = CASES[case]
     with tempfile.TemporaryDirectory() as folder:
-        command = [program, "study", f"--out={folder}/study", "--shards=iid", f"--attacks={','.join(attacks)}"]
-        command += [f"--nodes={nodes}", f"--liars={liars}", f"--family={family}", f"--seed={seeds[0]}", f"--seeds={len(seeds)}"]
-        command += [f"--probes={probes}"] if probes else []
+        command = [program, "study", f"--out={folder}/study", shards, f"--attacks={','.join(attacks)}"]
+        command += [f"--nodes={nodes}", f"--liars={liars}", "--family=ring", f"--seed={seeds[0]}", f"--seeds={len(seeds)}"]
         subprocess.run([*command, *flags], check=True, stdout=subprocess.DEVNULL)
         with Path(folder, "study", "runs.csv").open() as file:
             return [{**run, "case": case} for run in csv.DictReader(file)]
@@ -41,7 +38,7 @@ def print_runs(runs: list[Row], with_header: bool) -> None:
     table = csv.DictWriter(sys.stdout, COLUMNS.split(), lineterminator="\n", extrasaction="ignore")
     if with_header:
         table.writeheader()
-    table.writerows({**run, "attack": Path(run["attack"]).name} for run in runs)
+    table.writerows(runs)
     sys.stdout.flush()
 
 
@@ -50,13 +47,13 @@ def main() -> None:
     parser.add_argument("program", type=os.path.abspath, help="the path of rumormill")
     parser.add_argument("cases", nargs="+", choices=CASES)
     parser.add_argument("--attacks", nargs="+", default=ATTACKS.split())
-    parser.add_argument("--files", nargs="+", default=[], help="attacks in Python, which are tried as well")
-    parser.add_argument("--seed", type=int, default=41, help="the first of the three seeds")
+    parser.add_argument("--seed", type=int, default=101, help="the first of the three seeds")
+    parser.add_argument("--repeated", type=int, default=4, help="the number of attacks that get three seeds")
     args, flags = parser.parse_known_args()
     for case in args.cases:
-        runs = study(args.program, case, args.attacks + args.files, range(args.seed, args.seed + 1), flags)
+        runs = study(args.program, case, args.attacks, range(args.seed, args.seed + 1), flags)
         attacked = sorted((run for run in runs if run["run"] == "attacked"), key=lambda run: float(run["score"]))
-        worst = [run["attack"] for run in attacked[:4]]
+        worst = [run["attack"] for run in attacked[: args.repeated]]
         runs += study(args.program, case, worst, range(args.seed + 1, args.seed + 3), flags)
         print_runs(runs, with_header=case == args.cases[0])
 

@@ -59,9 +59,6 @@ pub struct Parts {
     /// The others' earlier records as judges.
     #[default(true)]
     pub earlier_judges: bool,
-    /// Their records of the next round as judges.
-    #[default(true)]
-    pub next_judges: bool,
     /// Their later records as judges.
     #[default(true)]
     pub later_judges: bool,
@@ -96,7 +93,6 @@ pub struct Momenta {
     /// By origin.
     deviations: Vec<Deviation>,
     earlier: Panel,
-    next: Panel,
     later: Panel,
 }
 
@@ -176,16 +172,6 @@ impl Momenta {
             let deviations = Vec::from_iter(steps.iter().map(|step| &step.added));
             failures.extend(self.earlier.hear(&members, &cosines(&momenta, &deviations), faulty));
         }
-        if parts.next_judges {
-            let of_judge = |judge: &&Contribution| {
-                Vec::from_iter(sent.iter().map(|member| member.usefulness_for(judge.origin)))
-            };
-            failures.extend(self.next.hear(
-                &members,
-                &Vec::from_iter(sent.iter().map(of_judge)),
-                faulty,
-            ));
-        }
         judges::worst(failures, faulty)
     }
 
@@ -193,7 +179,6 @@ impl Momenta {
     pub fn forget(&mut self, place: Origin) {
         self.deviations.get_mut(place.index()).map(std::mem::take);
         self.earlier.forget(place);
-        self.next.forget(place);
         self.later.forget(place);
     }
 
@@ -206,7 +191,6 @@ impl Momenta {
             && self.deviations.iter().all(is_deviation)
             && self.common.is_plausible(parameters)
             && self.earlier.is_plausible(roster_len)
-            && self.next.is_plausible(roster_len)
             && self.later.is_plausible(roster_len)
     }
 }

@@ -40,7 +40,7 @@ fn weighings(members: &[Member], heights: u64, parts: Parts) -> Vec<Weighing> {
     for height in 0..heights {
         let mut sent = HeightRecords::new(BASIS, PARAMETERS, PROBES * ROUNDS as usize);
         for round in (height * ROUNDS..(height + 1) * ROUNDS).map(Round) {
-            let mut record = |(origin, member): (u16, &Member)| {
+            for (origin, member) in (0..).map(Origin).zip(members) {
                 let mut vector = scaled(2.0, &random(&mut rng));
                 add(&mut vector, member.gradient.into(), &gradient);
                 add(&mut vector, member.push.into(), &push);
@@ -48,9 +48,8 @@ fn weighings(members: &[Member], heights: u64, parts: Parts) -> Vec<Weighing> {
                 let slots = Vec::from_iter(slots.take(member.probes));
                 let values = Directions { basis: &BASIS, round, slots: &slots }.project(&vector);
                 let values = values.into_iter().map(|value| member.size * value as f32);
-                (Origin(origin), Vec::from_iter(slots.into_iter().zip(values)))
-            };
-            sent.add(round, &Vec::from_iter((0..).zip(members).map(&mut record)));
+                sent.add(round, origin, slots.into_iter().zip(values).collect());
+            }
         }
         all.push(all[height as usize].momenta.weigh(&sent, members.len(), 2, parts));
     }
@@ -97,19 +96,10 @@ fn the_bound_limits_a_push_whatever_its_strength_and_also_while_honest_members_a
 
 #[test]
 fn each_panel_finds_members_that_oppose_the_others_and_names_only_them() {
-    let none = Parts {
-        earlier_judges: false,
-        next_judges: false,
-        later_judges: false,
-        ..Parts::default()
-    };
+    let none = Parts { earlier_judges: false, later_judges: false, ..Parts::default() };
     let members = with_liars([HONEST; 5], Member { gradient: -0.3, ..HONEST });
     let rejected = |parts| weighings(&members, 5, parts).pop().unwrap().rejected;
-    for parts in [
-        Parts { earlier_judges: true, ..none },
-        Parts { next_judges: true, ..none },
-        Parts { later_judges: true, ..none },
-    ] {
+    for parts in [Parts { earlier_judges: true, ..none }, Parts { later_judges: true, ..none }] {
         assert_eq!(rejected(parts), [Origin(5), Origin(6)], "{parts:?}");
     }
     assert_eq!(rejected(none), []);
@@ -121,10 +111,9 @@ fn a_new_member_inherits_nothing_of_its_place() {
     let mut momenta = Momenta::clone(&weighings(&members, 4, Parts::default())[3].momenta);
     momenta.forget(Origin(6));
     let mut sent = HeightRecords::new(BASIS, PARAMETERS, PROBES);
-    sent.add(
-        Round(0),
-        &Vec::from_iter((0..7).map(|origin| (Origin(origin), vec![(Slot(0), 1.0)]))),
-    );
+    for origin in (0..7).map(Origin) {
+        sent.add(Round(0), origin, vec![(Slot(0), 1.0)]);
+    }
     assert_eq!(momenta.weigh(&sent, 7, 2, Parts::default()).rejected, [Origin(5)]);
 }
 
@@ -132,7 +121,7 @@ fn a_new_member_inherits_nothing_of_its_place() {
 fn momenta_have_the_same_bits_on_every_machine() {
     let members = with_liars([HONEST; 5], Member { push: 1.0, ..HONEST });
     let bytes = codec::encode(&weighings(&members, 3, Parts::default())[2].momenta);
-    assert_eq!(&blake3::hash(&bytes).to_hex()[..16], "0000000000000000");
+    assert_eq!(&blake3::hash(&bytes).to_hex()[..16], "407672016de2964e");
 }
 
 #[test]
@@ -156,11 +145,11 @@ proptest! {
     ) {
         let mut weighing = Weighing::default();
         for (number, members) in (0..).zip(heights) {
-            let record = |values: &Vec<(u32, i8)>| values.iter().map(|&(slot, value)| (Slot(slot), value.into())).collect();
-            let records = Vec::from_iter((0..).map(Origin).zip(members.iter().map(record)));
-            let mut sent = HeightRecords::new(BASIS, parameters, 12);
-            sent.add(Round(2 * number), &records);
-            sent.add(Round(2 * number + 1), &records);
+            let mut sent = HeightRecords::new(BASIS, parameters, 6);
+            for (origin, values) in (0..).map(Origin).zip(members) {
+                let values = values.into_iter().map(|(slot, value)| (Slot(slot), value.into()));
+                sent.add(Round(number), origin, values.collect());
+            }
             weighing = weighing.momenta.weigh(&sent, 7, 2, Parts::default());
             prop_assert!(weighing.weights.iter().all(|weight| (0.0..=1.0).contains(weight)));
             prop_assert!(weighing.rejected.len() <= 2 && weighing.momenta.is_plausible(7, parameters as u64));

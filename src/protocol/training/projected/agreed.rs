@@ -6,7 +6,7 @@ use super::records::{Records, weightless};
 use super::references::{self, Heard};
 use super::verdicts::{self, Audited};
 use super::{rating, spsa};
-use crate::aggregation::{Opposition, Reputation};
+use crate::aggregation::{Cosines, Opposition, Reputation};
 use crate::base::id::{Height, Origin};
 use crate::consensus::ledger::{Ledger, SegmentLimits};
 use crate::protocol::agreed::{
@@ -456,15 +456,14 @@ fn reputation(
     records: Records<'_>,
     updates: &[(u64, Arc<RoundUpdate>)],
 ) -> Reputation {
-    if manifest.has_momenta() {
-        return Reputation::default();
-    }
     let before = records.state.last().map(HeightOutcome::subspace);
     let mut reputation = before.map(|own| own.reputation.clone()).unwrap_or_default();
     let weightless = weightless(records.state, records.settings);
     let counts = |index: usize| weightless.binary_search(&Origin(index as u16)).is_err();
     for (_, update) in updates.iter().filter(|(_, update)| !update.trust.is_empty()) {
-        if manifest.has_spsa_defense() {
+        if manifest.has_momenta() {
+            Cosines::remember(&mut reputation, &update.trust);
+        } else if manifest.has_spsa_defense() {
             let faulty = manifest.faulty_of(records.settings.roster_len);
             Opposition::remember(&mut reputation, &update.trust, faulty);
         } else {

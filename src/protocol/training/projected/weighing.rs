@@ -3,12 +3,14 @@
 use super::ProjectedTraining;
 use super::rating::{self, rejected_so_far};
 use super::records::Records;
+use crate::aggregation::Cosines;
 use crate::aggregation::quorum::Duty;
 use crate::base::id::{Origin, Round};
 use crate::protocol::Test;
-use crate::protocol::agreed::HeightOutcome;
+use crate::protocol::agreed::{HeightOutcome, HeightSettings};
 use crate::protocol::deciding::Deciding;
 use crate::protocol::run::Run;
+use crate::run::manifest::Manifest;
 use crate::spsa::monna::{HeightRecords, Weighing};
 
 /// The last heights of a run keep the weights that they begin with. New weights take a liar out of rounds in
@@ -22,6 +24,16 @@ pub(super) struct Standing {
     pub(super) rejected: Vec<Origin>,
     /// The most weight of each origin. A missing one is 1.
     pub(super) weights: Vec<f32>,
+}
+
+/// The number of rounds that a member measures before the first of them is closed.
+///
+/// A member that is always ahead of the others measures at older models, and so agrees less with them.
+/// It therefore waits for the newest model when the cosines begin to doubt it.
+pub(super) fn staleness_of(manifest: &Manifest, settings: &HeightSettings, member: Origin) -> u64 {
+    let is_doubted =
+        manifest.has_momenta() && Cosines::doubts(&settings.subspace().reputation, member);
+    if is_doubted { 1 } else { manifest.subspace.staleness.into() }
 }
 
 impl ProjectedTraining {
@@ -46,9 +58,9 @@ impl ProjectedTraining {
         if faulty > 0 {
             for round in run.rules.rounds_of(height) {
                 let values = self.probed_values(run, deciding, round, |_| true)?;
-                let records =
-                    values.senders().map(|origin| (origin, values.clipped(manifest, origin)));
-                sent.add(Round(round), &Vec::from_iter(records));
+                for origin in values.senders() {
+                    sent.add(Round(round), origin, values.clipped(manifest, origin));
+                }
             }
         }
         let state = deciding.state();

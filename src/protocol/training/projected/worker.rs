@@ -5,7 +5,7 @@
 
 use super::agreed::{lengths_after, with_update};
 use super::freshness::Wait;
-use super::{ProjectedTraining, subspace};
+use super::{ProjectedTraining, subspace, weighing};
 use crate::base::clock::PoissonClock;
 use crate::base::id::Round;
 use crate::base::time::Time;
@@ -221,7 +221,6 @@ impl ProjectedTraining {
         out: &mut Vec<Output>,
     ) -> Result<Job, Option<String>> {
         let rules = &run.rules;
-        let staleness = u64::from(rules.manifest.subspace.staleness);
         loop {
             if !self.worker.is_on || self.worker.round >= deciding.state().rounds(&rules.manifest) {
                 return Err(None);
@@ -270,6 +269,7 @@ impl ProjectedTraining {
             if self.worker.due.is_some() {
                 return Err(None);
             }
+            let staleness = weighing::staleness_of(&rules.manifest, settings, origin);
             let waits = self.worker.round >= self.rounds.closed + staleness;
             let may_audit = has_time && (waits || !self.skips_most_rounds());
             if may_audit && let Some(audit) = self.next_audit(run, deciding, height, waits) {
