@@ -17,7 +17,7 @@
 //! | `mean` | presence | the mean | |
 //! | `median` | presence | the median | Yin et al. 2018 |
 //! | `trimmed-mean` | presence | the mean without the largest and smallest | Yin et al. 2018 |
-//! | `nna`, `nnm` | having near neighbors; with SPSA, not being opposed by most | the mean of clipped values | Farhadkhani et al. 2023, Allouah et al. 2023 |
+//! | `nna`, `nnm` | having near neighbors; with SPSA, see [`crate::spsa::monna`] | the mean of clipped values | Farhadkhani et al. 2023, Allouah et al. 2023 |
 //! | `krum` | being one of the `n − f` in the densest places | the mean | Blanchard et al. 2017 (multi-Krum) |
 //! | `geometric-median` | one over the distance from it | the weighted mean | Pillutla et al. 2022 |
 //! | `trust` | size and agreement with the others | the mean of clipped values | |

@@ -238,7 +238,9 @@ mod tests {
     fn a_member_with_few_rows_has_less_weight_unless_its_classes_are_rare() {
         let weights = |members: &[Vec<u64>], pooled: &[u64]| {
             let balance = Balance::new(members);
-            Vec::from_iter(members.iter().map(|own| (100.0 * balance.weight(own, pooled)).round()))
+            Vec::from_iter(
+                members.iter().map(|counts| (100.0 * balance.weight(counts, pooled)).round()),
+            )
         };
         assert_eq!(weights(&[vec![500], vec![100], vec![400]], &[1000]), [100.0, 25.0, 100.0]);
         assert_eq!(weights(&[vec![800], vec![200]], &[1000]), [100.0, 25.0]);

@@ -37,7 +37,7 @@ struct Offer {
 
 impl Results {
     pub(super) fn deadline(&self) -> Option<Time> {
-        self.due.filter(|_| self.source.is_none() && !self.offers.is_empty())
+        if self.source.is_none() && !self.offers.is_empty() { self.due } else { None }
     }
 
     /// Notes that a download from this neighbor has failed.
@@ -89,7 +89,7 @@ impl Protocol {
 
     /// Whether this node still collects signatures of its result, or has not been told that yet.
     pub(super) fn lacks_signatures(&self) -> bool {
-        let held = self.results.own.as_ref().map_or(0, |own| own.signatures.len());
+        let held = self.results.own.as_ref().map_or(0, |result| result.signatures.len());
         let faulty = self.manifest().faulty_of(self.state().voters().voting().len());
         self.manifest().signs_result() && held <= faulty
     }
@@ -145,7 +145,8 @@ impl Protocol {
         let is_same =
             |own: &SignedResult| (own.certified, own.model) == (theirs.certified, theirs.model);
         let Some(mut own) = self.results.own.clone().filter(is_same) else { return Ok(()) };
-        let (rules, state) = (&self.run.rules, self.deciding.chain.state());
+        let rules = &self.run.rules;
+        let state = self.deciding.chain.state();
         let digest = own.signed_digest(&rules.genesis_id);
         let voters = state.voters().voting();
         let needed = rules.manifest.faulty_of(voters.len()) + 1;
@@ -155,8 +156,9 @@ impl Protocol {
                 continue;
             }
             self.deciding.stats.signatures += 1;
-            let id = state.roster().id(Origin(voter)).filter(|_| voters.contains(&Origin(voter)));
-            if !id.is_some_and(|id| rules.scheme.verify(id, &digest, &signature)) {
+            let id = state.roster().id(Origin(voter));
+            let is_voter = voters.contains(&Origin(voter));
+            if !(is_voter && id.is_some_and(|id| rules.scheme.verify(id, &digest, &signature))) {
                 return Err(Offence::InvalidStatement("a signature of the run's result".into()));
             }
             own.signatures.push((voter, signature));

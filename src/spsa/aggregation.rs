@@ -3,8 +3,8 @@
 //! 1. Each record is scaled down to at most the median size, so that no member is louder than the
 //!    usual one. A byte is a logarithm, so that is a subtraction.
 //! 2. Members are compared in the slots that they share ([`Values::sums`]).
-//! 3. The run's rule weighs them by these sums over the last rounds ([`choose`]). By default, that is
-//!    MoNNA's momentum and nearest neighbors (`aggregation/opposition.rs`).
+//! 3. The run's rule weighs them by these sums over the last rounds ([`choose`]). By default, these
+//!    are the cosines (`aggregation/cosines.rs`), times the weights of [MoNNA](super::monna).
 //! 4. The values of the members with weight are combined in each slot ([`Values::update`]).
 
 use std::sync::Arc;
@@ -167,7 +167,7 @@ pub struct Candidates<'a> {
     pub excluded: &'a [Origin],
     /// The reputation of members from earlier rounds ([`crate::aggregation::Reputation`]).
     pub reputation: &'a [Option<f64>],
-    /// The members that [ratings](super::rating) have rejected. They are compared, but get no weight.
+    /// The members that judges or ratings have rejected. They are compared, but get no weight.
     pub rejected: &'a [Origin],
     /// The weight that [the bound](super::monna) leaves to each origin. A missing one is 1.
     pub weights: &'a [f32],

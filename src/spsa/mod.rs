@@ -6,9 +6,10 @@
 //! | It takes its share of the round's directions. | [`deal`], [`worker`] | |
 //! | It probes the loss along each of them. | [`probe`] | Spall 1992 |
 //! | Each result becomes a byte, and is gossiped. | [`lb8`] | *Just One Byte* |
-//! | Members whose momenta most others oppose are left out. | [`aggregation`] | *MoNNA* |
+//! | Members that most others oppose are left out. | [`aggregation`] | |
 //! | The mean of the others moves the model. | [`update`] | |
-//! | Later, members check by new probes whose records have helped. | [`rating`] | |
+//! | Once a height is decided, the members' momenta set their weights. | [`monna`] | *MoNNA* |
+//! | Where momenta do not fit, members check by new probes whose records have helped. | [`rating`] | |
 //!
 //! [`size`] fits the rounds to the members' speed and links, and [`keeping_up`] lets a member sit out
 //! that is too slow even so. `protocol/training/projected/spsa.rs`

@@ -64,7 +64,8 @@ impl Running {
             let on = if standing.owes_model { Awaited::CutOffMember } else { Awaited::Handover };
             return Wait { on, until: Limit::Silence(deadlines.handover), then: Then::End };
         }
-        if let Some(limit) = standing.serving_limit.filter(|_| standing.script == ScriptPhase::None)
+        if let Some(limit) = standing.serving_limit
+            && standing.script == ScriptPhase::None
         {
             return Wait {
                 on: Awaited::FetchingMember,

@@ -232,6 +232,28 @@ fn an_attack_knows_the_weights_and_the_directions_where_the_method_has_them() {
     assert!(said.contains("ValueError in line 2: `lift` takes "), "{said}");
 }
 
+/// A program whose loss is NaN once in 100 calls.
+const FLAKY: &str = "import itertools, numpy as np, rumormill
+model, calls = {'w': np.zeros(8)}, itertools.count(1)
+def loss(rows):
+    return float('nan') if next(calls) % 100 == 0 and model['w'].any() else float(((model['w'] - 1) ** 2).sum())
+rumormill.serve(model, loss, rows=100)";
+
+#[test]
+#[ignore = "tools: needs Python with NumPy"]
+fn an_attack_is_called_and_its_user_warned_if_honest_values_are_not_finite() {
+    let home = Home::new();
+    fs::write(home.path("flaky.py"), FLAKY).unwrap();
+    let attack = "def attack(honest):\n    assert abs(honest).sum() < 1e99\n    return honest[0]";
+    fs::write(home.path("own.py"), attack).unwrap();
+    let mut command =
+        home.command("study --nodes 4 --rounds 16 --probes 8 --seeds 1 --faulty 1:own.py");
+    command.env("PYTHONPATH", concat!(env!("CARGO_MANIFEST_DIR"), "/../node/python/src"));
+    let ended = Running::start(command.args(["--program", "python3 flaky.py"])).end();
+    let warning = "some honest values are not finite; the attack own.py gets zeros in their places";
+    assert!(ended.code == 0 && ended.stderr.contains(warning), "{ended:#?}");
+}
+
 /// A rule with momentum. It fails unless its state has the decided rounds in order, each once.
 const STATEFUL: &str = "def aggregate(values, round, members, state, project, lift):
     assert len(members) == len(values)

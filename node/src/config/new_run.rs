@@ -15,7 +15,7 @@ use rumormill::model::objective::{ModelSpec, Objective};
 use rumormill::model::params::State;
 use rumormill::run::continuation::Continuation;
 use rumormill::run::manifest::{
-    DataMode, Founders, LocalSteps, Manifest, MethodKind, SLOTS_MAX, Subspace,
+    DataMode, Founders, LocalSteps, Manifest, MethodKind, SLOTS_MAX, Spsa, Subspace,
     usual_rounds_per_height,
 };
 use rumormill::spsa::size;
@@ -408,10 +408,7 @@ impl Prepared {
         self.manifest.subspace.scales.clear();
         let fixed = self.manifest.spsa.filter(|spsa| spsa.fixed).map(|spsa| spsa.probes);
         let settings = size::settings(&self.manifest, size::modelled_row_s(&*objective), fixed);
-        self.manifest.spsa = Some(rumormill::run::manifest::Spsa {
-            parameters: base.layout().dim() as u64,
-            ..settings
-        });
+        self.manifest.spsa = Some(Spsa { parameters: base.layout().dim() as u64, ..settings });
         self.task = TrainingTask::new(objective, &self.dataset, base);
         self.manifest.base_hash = self.task.hash_of(&self.task.base);
         self.search_learning_rate()

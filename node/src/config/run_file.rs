@@ -166,7 +166,8 @@ const RUN_COMMENTS: &[(&str, &str)] = &[
     ),
     (
         "spsa",
-        "A member's most probes in the first rounds, their rows, whether all rounds keep that size, and the binary logarithm of a probe's width.",
+        "A member's most probes in the first rounds, their rows, whether all rounds keep that size, the binary logarithm of a probe's width, \
+         and the model's number of parameters. Without that number, the defense has ratings instead of momenta.",
     ),
     ("guard", "Whether updates that make the loss far worse are rolled back."),
     (
@@ -307,6 +308,16 @@ impl RunFile {
         }) {
             bail!(
                 "run.sparse.tensors are not those of the model {spec}: the file was changed by hand; make a new run"
+            );
+        }
+        let classes = loaded.dataset.class_names.len();
+        if let Some(balance) = &self.run.balance
+            && classes > 1
+            && balance.mixture.len() != classes
+        {
+            bail!(
+                "run.balance.mixture has {} shares, but the data have {classes} classes: the file was changed by hand; make a new run",
+                balance.mixture.len()
             );
         }
         let found = task.hash_of(&task.base);

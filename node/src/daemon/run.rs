@@ -185,8 +185,8 @@ impl Daemon {
 
     /// How this node stands, for its supervisor. The script's phase is added there.
     fn standing(&mut self) -> Standing {
-        let serving = self.sync.serving.time_left(&self.protocol, Instant::now());
-        let serving = serving.filter(|_| !self.life.stay);
+        let time_left = self.sync.serving.time_left(&self.protocol, Instant::now());
+        let serving = if self.life.stay { None } else { time_left };
         let has_neighbor = !self.peers.links.is_empty();
         let is_started = self.protocol.is_started();
         let fetch = self.sync.fetch.as_ref();

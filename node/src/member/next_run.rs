@@ -9,7 +9,7 @@ use rumormill::consensus::voters::EARLY_VOTERS;
 use rumormill::model::objective::ModelSpec;
 use rumormill::run::continuation::Continuation;
 use rumormill::run::failure::Baseline;
-use rumormill::run::manifest::{Admission, Founders, Manifest};
+use rumormill::run::manifest::{Admission, Founders, Manifest, Spsa};
 use rumormill::sparse::settings::{ENDLESS_STEPS, Sparse};
 
 use crate::config::node_settings::NodeSettings;
@@ -68,6 +68,7 @@ impl Sequel<'_> {
         let next = Manifest {
             rounds,
             sparse: run.sparse.clone().map(|sparse| Sparse { steps, ..sparse }),
+            spsa: run.spsa.map(|spsa| Spsa { parameters: state.layout().dim() as u64, ..spsa }),
             validation_rows: if keeps_end { run.validation_rows } else { 0 },
             time_limit_ms: if keeps_end { run.time_limit_ms } else { 0 },
             // The new run may be too short for the trials' score.

@@ -192,7 +192,8 @@ impl<T: Trainer> Simulation<T> {
         let time = cache.fill((assignment.round, assignment.owner), rows);
         let row_time = cache.row_time;
         host.busy_until = host.busy_until.max(self.now) + time;
-        let (life, result) = (host.life, Input::UncachedRow(row_time));
+        let life = host.life;
+        let result = Input::UncachedRow(row_time);
         self.agenda.push(host.busy_until, Happening::Measured { node, life, result });
     }
 

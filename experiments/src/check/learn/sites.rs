@@ -236,7 +236,7 @@ impl Sites {
             );
         }
         if run.manifest.spsa.is_some() {
-            let rows = Vec::from_iter(self.own.iter().map(|own| own.train.rows()));
+            let rows = Vec::from_iter(self.own.iter().map(|site| site.train.rows()));
             machines::draw(&mut network, &rows, rng);
         }
         (network.passes_frames, network.keeps_logs) = (true, false);

@@ -80,7 +80,9 @@ impl LoadedNode {
         }
         let is_first_start = entries.is_empty();
         let is_new = |founding: &Founding| !founding.founders.contains(&identity.node_id());
-        if let Some(path) = founded_at.filter(|_| is_first_start && run_key.is_some())
+        if let Some(path) = founded_at
+            && is_first_start
+            && run_key.is_some()
             && founding.as_ref().is_some_and(is_new)
         {
             tracing::warn!(

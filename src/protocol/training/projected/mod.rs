@@ -5,7 +5,8 @@
 //!
 //! `worker` chooses the next assignment, and `own` signs its records. `closing` says when a round ends, and `rounds` turns its
 //! records into coefficients. `completing` says when this node is done with a height, and `awaiting` how long both wait for
-//! slow members. `audits` repeats the assignments of others, and `rating` probes along their records.
+//! slow members. `weighing` keeps the members' momenta. `audits` repeats the assignments of others, and `rating`
+//! probes along their records.
 //! `ending` has this node's part in an early end. `agreed` and `verdicts` have what all nodes conclude from the `records` of a height.
 //! `references` says which records count while members are away. `searching` adapts the probes of a black box, and `freshness`
 //! lets them begin at the newest point.
