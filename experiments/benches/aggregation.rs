@@ -41,8 +41,14 @@ fn main() {
     let kept: Vec<RoundRecords> = (0..19).map(|number| round(number).into()).collect();
     let newest = round(19);
     println!("a round of {NODES} nodes; a node's own gradient takes {GRADIENT_US} us");
-    let electorate =
-        Candidates { origins: NODES, faulty: 5, excluded: &[], reputation: &[], rejected: &[] };
+    let electorate = Candidates {
+        origins: NODES,
+        faulty: 5,
+        excluded: &[],
+        reputation: &[],
+        rejected: &[],
+        weights: &[],
+    };
     for rule in Rule::all() {
         let manifest = Manifest {
             subspace: Subspace { selection: rule, ..template.subspace.clone() },

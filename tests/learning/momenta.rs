@@ -3,7 +3,7 @@
 use rumormill::base::id::{Origin, Round};
 use rumormill::base::time::Time;
 use rumormill::protocol::Test;
-use rumormill::spsa::monna::Parts;
+use rumormill::run::manifest::Parts;
 use rumormill_node::LocalPlan;
 use rumormill_node::study::simulated::{self, network};
 use rumormill_node::verdict::outcome::Outcome;

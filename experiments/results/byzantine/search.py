@@ -12,7 +12,7 @@ from pathlib import Path
 from attacks import CASES, print_runs, study
 
 # The factors of each built-in attack, and of each file in `tuned/`.
-GRIDS = {
+GRIDS: dict[str, list[float]] = {
     "frame": [0.4, 0.8],
     "ascent": [0.3, 0.5],
     "disguise": [0.3, 0.8],

@@ -6,12 +6,11 @@ use serde::{Deserialize, Serialize};
 use smart_default::SmartDefault;
 
 use super::check::{ROWS_MAX, check_ranges, require};
-use super::{DataMode, Manifest, ManifestError, MethodKind};
+use super::{DataMode, Manifest, ManifestError, MethodKind, Parts};
 use crate::aggregation::{Aggregator, Cosines, Opposition, Rule};
 use crate::consensus::roster::ROSTER_LEN_MAX;
 use crate::data::shard::Shards;
 use crate::model::direction::{Basis, PAGE_SLOTS, usual_shared_slots};
-use crate::spsa::monna::Parts;
 
 /// Maximum number of steps that a member takes in a round.
 pub const LOCAL_STEPS_MAX: u16 = 1024;

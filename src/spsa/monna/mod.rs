@@ -21,10 +21,10 @@ mod vector;
 use std::sync::Arc;
 
 use bincode::{Decode, Encode};
-use smart_default::SmartDefault;
 
 use super::median;
 use crate::base::id::Origin;
+use crate::run::manifest::Parts;
 use bound::Step;
 use height::Contribution;
 pub use height::HeightRecords;
@@ -34,37 +34,6 @@ use vector::{Packed, add, cosines, scaled};
 /// What remains of a momentum and of a score after a height. A longer memory allows a liar less of a
 /// steady push, but a larger sudden one.
 const DECAY: f64 = 0.88;
-
-/// The most members whose momenta a run keeps. Their distances take time by the square of this number.
-const MEMBERS_MAX: usize = 64;
-
-/// The most members times parameters. Their momenta then take 8 MiB, also in a checkpoint.
-const NUMBERS_MAX: u64 = 1 << 22;
-
-/// Whether a run can keep the momenta of this number of members.
-pub fn fits(members: usize, parameters: u64) -> bool {
-    members <= MEMBERS_MAX && (1..=NUMBERS_MAX / members.max(1) as u64).contains(&parameters)
-}
-
-/// The parts of the defense that act. Only an experiment changes them, to show what each one gains.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, SmartDefault)]
-#[expect(clippy::struct_excessive_bools, reason = "each part is switched on its own")]
-pub struct Parts {
-    /// The comparison within rounds.
-    #[default(true)]
-    pub cosines: bool,
-    /// The weights of the bound.
-    #[default(true)]
-    pub bound: bool,
-    /// The others' earlier records as judges.
-    #[default(true)]
-    pub earlier_judges: bool,
-    /// Their later records as judges.
-    #[default(true)]
-    pub later_judges: bool,
-    /// [Ratings](super::rating), although the run has momenta.
-    pub ratings: bool,
-}
 
 /// What counts of each member in a height.
 #[derive(Clone, Debug, Default, PartialEq)]

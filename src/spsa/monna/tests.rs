@@ -124,12 +124,6 @@ fn momenta_have_the_same_bits_on_every_machine() {
     assert_eq!(&blake3::hash(&bytes).to_hex()[..16], "407672016de2964e");
 }
 
-#[test]
-fn only_runs_whose_momenta_are_small_enough_keep_them() {
-    assert!(fits(7, 599_186) && fits(64, 65_536));
-    assert!(!fits(7, 599_187) && !fits(65, 10) && !fits(4, 0));
-}
-
 proptest! {
     #![proptest_config(ProptestConfig {
         rng_seed: RngSeed::Fixed(1),
