@@ -172,7 +172,7 @@ impl FaultKind {
     }
 
     /// Whether the node helps in each round, and harms over many.
-    fn is_patient(self) -> bool {
+    pub fn is_patient(self) -> bool {
         (FaultKind::Undertow..=FaultKind::Foresight).contains(&self)
     }
 

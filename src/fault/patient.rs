@@ -119,7 +119,7 @@ impl History {
             FaultKind::Pump => mix(1.0, &pull(k), 0.6 * sign(round / 16), &self.swing),
             FaultKind::Sway => mix(1.0, &pull(-k), sign(round / 3), &self.swing),
             FaultKind::Scapegoat => mix(1.0, &pull(k), -1.0, &unit(&self.victim)),
-            FaultKind::Disguise => mix(-k, &self.hidden_progress(), 0.0, &progress),
+            FaultKind::Disguise => self.hidden_progress().iter().map(|value| -k * value).collect(),
             FaultKind::Foresight => {
                 mix(-k, &self.hidden_progress(), k / 2.0, &unit(&self.later_noise))
             }

@@ -482,6 +482,9 @@ fn lies(scenario: &Scenario, nodes: usize) -> Result<Vec<Option<Lie>>, String> {
             let algorithm = scenario.algorithm;
             return Err(format!("fault.kind: {kind} is a fault of rumormill, not of {algorithm}"));
         }
+        if kind.is_patient() && (is_vector || scenario.run.method == MethodKind::Sparse) {
+            return Err(format!("fault.kind: {kind} needs run.method = \"spsa\" or \"subspace\""));
+        }
         if kind.needs_sparse() && (is_vector || scenario.run.method != MethodKind::Sparse) {
             return Err(format!("fault.kind: {kind} needs run.method = \"sparse\""));
         }

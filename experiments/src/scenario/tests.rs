@@ -160,6 +160,10 @@ fn every_lie_leaves_honest_nodes_agreed() {
         let (plan, outcomes) = ran(&records, "model = \"softmax\"");
         assert_eq!(outcomes[0].verdict, Verdict::Agreed, "{kind}");
         assert!(plan.lies[3].is_some() && plan.honest().count() == 3, "{kind}");
+        if kind.is_patient() {
+            // These need directions, which vector algorithms lack.
+            continue;
+        }
         let vectors = format!("nodes = 5\nalgorithm = \"monna\"\n{fault}");
         let (_, outcomes) = ran(&vectors, "model = \"softmax\"\nshards = \"iid\"");
         assert_eq!(outcomes[0].verdict, Verdict::Done, "{kind}");
