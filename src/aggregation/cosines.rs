@@ -29,14 +29,14 @@ const FEW_OTHERS: f64 = 9.0;
 /// Members with unlike rows oppose each other a little. A liar does so by this much more than is usual.
 const MARGIN: f64 = 0.15;
 
-/// What remains of a long mean after a round. It finds a member that turns within about 30 rounds.
-const DECAY: f64 = 0.98;
+/// What remains of a long mean after a round. It finds a member that turns within about 20 rounds.
+const DECAY: f64 = 0.97;
 
 /// A long mean has less noise than a score, so half of the margin is enough.
 const LONG_MARGIN: f64 = MARGIN / 2.0;
 
-/// A member needs this part of the usual long mean. Honest members with unlike rows have more.
-const AGREEMENT_MIN: f64 = 0.4;
+/// A member needs this part of the usual long mean. A distant member has about half.
+const AGREEMENT_MIN: f64 = 0.3;
 
 /// Leaves out the members that most others oppose, and averages the rest.
 pub struct Cosines;
@@ -86,8 +86,15 @@ impl Aggregator for Cosines {
     }
 
     fn choose(&self, momenta: &Momenta<'_>, faulty: usize) -> Choice {
-        choose(momenta, faulty, |usual| (usual - LONG_MARGIN).min(AGREEMENT_MIN * usual))
+        choose(momenta, faulty, least_long_mean)
     }
+}
+
+/// The lowest long mean with which a member counts. If the `usual` member agrees with nobody, as on
+/// tiny shards near the optimum, honest members oppose each other, and need the whole margin.
+fn least_long_mean(usual: f64) -> f64 {
+    let margin = if usual > LONG_MARGIN / 2.0 { LONG_MARGIN } else { MARGIN };
+    (usual - margin).min(AGREEMENT_MIN * usual)
 }
 
 /// Weighs the members. `least_reputation` is the lowest one with which a member counts, given the usual one.
