@@ -31,7 +31,7 @@ impl Spsa {
     /// [`Spsa::parameters`] for a new run whose model has this number. With few parameters, the distances
     /// between honest momenta differ too much by chance, so such a run gets ratings.
     pub fn parameters_of(count: usize) -> u64 {
-        if count < 1024 { 0 } else { count as u64 }
+        if count < 2048 { 0 } else { count as u64 }
     }
 }
 
