@@ -44,22 +44,27 @@ pub struct Cosines;
 impl Cosines {
     /// Whether a member's long mean has begun to fall behind, so that it has time to mend its records.
     pub fn doubts(means: &[Option<f64>], member: Origin) -> bool {
-        let usual = upper_median(means.iter().flatten().copied()).unwrap_or(0.0);
-        means
-            .get(member.index())
-            .copied()
-            .flatten()
-            .is_some_and(|mean| mean < usual - LONG_MARGIN / 2.0)
+        let usual = upper_median(means.iter().filter_map(known)).unwrap_or(0.0);
+        let mean = means.get(member.index()).and_then(known);
+        mean.is_some_and(|mean| mean < usual - LONG_MARGIN / 2.0)
     }
 
-    /// Adds the scores of a certified round to the members' long means.
+    /// Adds the scores of a certified round to the members' long means. That of a member
+    /// that comes late begins at the usual one.
     pub fn remember(reputation: &mut Reputation, scores: &[f64]) {
+        let usual = upper_median(reputation.totals().iter().filter_map(known)).unwrap_or(0.0);
         // A score is exactly zero if its member is away.
         let means = reputation.totals_mut(scores.len()).zip(scores);
         for (mean, score) in means.filter(|(_, score)| **score != 0.0) {
-            *mean = DECAY * *mean + (1.0 - DECAY) * score;
+            let before = if *mean == 0.0 { usual } else { *mean };
+            *mean = DECAY * before + (1.0 - DECAY) * score;
         }
     }
+}
+
+/// A member's long mean, unless it has had no score yet.
+fn known(mean: &Option<f64>) -> Option<f64> {
+    mean.filter(|mean| *mean != 0.0)
 }
 
 impl Aggregator for Cosines {
@@ -146,12 +151,12 @@ pub(super) fn long_opposed(
     totals: &[Option<f64>],
     least: fn(f64) -> f64,
 ) -> Vec<usize> {
-    let total = |member: usize| totals.get(member).copied().flatten().unwrap_or(0.0);
-    let least = least(upper_median(members.iter().map(|&member| total(member))).unwrap_or(0.0));
-    let mut opposed = members.to_vec();
-    opposed.retain(|&member| total(member) < least);
-    opposed.sort_by(|&a, &b| total(a).total_cmp(&total(b)));
-    opposed
+    let total = |member: &usize| Some((totals.get(*member).and_then(known)?, *member));
+    let mut opposed = Vec::from_iter(members.iter().filter_map(total));
+    let least = least(upper_median(opposed.iter().map(|(total, _)| *total)).unwrap_or(0.0));
+    opposed.retain(|(total, _)| *total < least);
+    opposed.sort_by(|a, b| a.0.total_cmp(&b.0));
+    opposed.into_iter().map(|(_, member)| member).collect()
 }
 
 /// The member that is nearer than half of the others, and than `faulty` of them. `None` if the member
@@ -169,4 +174,29 @@ fn median_neighbor(
     // In a large run, a member meets only some of the others. They stand for all.
     let liars = faulty * met.len() / (members.len() - 1).max(1);
     Some(met.get(liars.max(met.len() / 2))?.1)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_member_that_comes_late_is_neither_doubted_nor_left_out_for_that() {
+        let mut reputation = Reputation::default();
+        let is_out = |reputation: &Reputation| {
+            let means = reputation.totals();
+            let opposed = long_opposed(&[0, 1, 2, 3], &means, least_long_mean);
+            Cosines::doubts(&means, Origin(3)) || opposed == [3]
+        };
+        for scores in [[0.4, 0.4, 0.4, 0.0], [0.4; 4]] {
+            for _ in 0..50 {
+                Cosines::remember(&mut reputation, &scores);
+                assert!(!is_out(&reputation), "{reputation:?}");
+            }
+        }
+        for _ in 0..20 {
+            Cosines::remember(&mut reputation, &[0.4, 0.4, 0.4, -0.1]);
+        }
+        assert!(is_out(&reputation));
+    }
 }

@@ -169,7 +169,7 @@ pub struct Candidates<'a> {
     pub reputation: &'a [Option<f64>],
     /// The members that judges or ratings have rejected. They are compared, but get no weight.
     pub rejected: &'a [Origin],
-    /// The weight that [the bound](super::monna) leaves to each origin. A missing one is 1.
+    /// The weight that [MoNNA](super::monna) gives each origin. A missing one is 1.
     pub weights: &'a [f32],
 }
 

@@ -72,9 +72,9 @@ pub struct SubspaceOutcome {
     pub search: Option<Arc<Search>>,
     /// The size of the rounds in the height after next, with SPSA.
     pub size_next: Option<RoundSize>,
-    /// The members that judges or ratings leave without weight in this height, in order.
+    /// The members that ratings leave out in this height, or judges in the next one. They are in order.
     pub rejected: Vec<Origin>,
-    /// The weight that [the bound](crate::spsa::monna) leaves to each origin in this height. Empty without momenta.
+    /// The weight that [MoNNA](crate::spsa::monna) gives each origin in the next height. Empty without momenta.
     pub weights: Vec<f32>,
     /// The members' momenta after this height. Only the newest outcome keeps them.
     pub momenta: Option<Arc<Momenta>>,

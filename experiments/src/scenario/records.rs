@@ -95,8 +95,7 @@ fn prepare(plan: &Plan, seed: u64) -> Result<(Manifest, State), Usage> {
     if run.method == MethodKind::Spsa {
         let row_s = plan.scenario.compute.pass_ms / 1000.0 / f64::from(task.batch.div_ceil(4));
         let settings = size::settings(&manifest, Some(row_s), None);
-        manifest.spsa =
-            Some(Spsa { parameters: Spsa::parameters_of(base.layout().dim()), ..settings });
+        manifest.spsa = Some(Spsa { parameters: base.layout().dim() as u64, ..settings });
     }
     manifest.check().map_err(|error| wrong(error.to_string()))?;
     let gradient = run.gradient().for_node(0);

@@ -408,8 +408,7 @@ impl Prepared {
         self.manifest.subspace.scales.clear();
         let fixed = self.manifest.spsa.filter(|spsa| spsa.fixed).map(|spsa| spsa.probes);
         let settings = size::settings(&self.manifest, size::modelled_row_s(&*objective), fixed);
-        self.manifest.spsa =
-            Some(Spsa { parameters: Spsa::parameters_of(base.layout().dim()), ..settings });
+        self.manifest.spsa = Some(Spsa { parameters: base.layout().dim() as u64, ..settings });
         self.task = TrainingTask::new(objective, &self.dataset, base);
         self.manifest.base_hash = self.task.hash_of(&self.task.base);
         self.search_learning_rate()

@@ -91,7 +91,7 @@ fn calibrate(run: &mut Prepared, objective: &LossObjective) -> Result<()> {
             "the probes find no slope in the loss, so the run will learn little or nothing"
         );
     }
-    let parameters = Spsa::parameters_of(run.task.base.layout().dim());
+    let parameters = run.task.base.layout().dim() as u64;
     run.manifest.spsa = Some(Spsa { width: width.unwrap_or_default(), parameters, ..settings });
     run.search_learning_rate()
 }

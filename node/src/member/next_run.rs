@@ -68,9 +68,7 @@ impl Sequel<'_> {
         let next = Manifest {
             rounds,
             sparse: run.sparse.clone().map(|sparse| Sparse { steps, ..sparse }),
-            spsa: run
-                .spsa
-                .map(|spsa| Spsa { parameters: Spsa::parameters_of(state.layout().dim()), ..spsa }),
+            spsa: run.spsa.map(|spsa| Spsa { parameters: state.layout().dim() as u64, ..spsa }),
             validation_rows: if keeps_end { run.validation_rows } else { 0 },
             time_limit_ms: if keeps_end { run.time_limit_ms } else { 0 },
             // The new run may be too short for the trials' score.

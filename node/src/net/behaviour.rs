@@ -129,7 +129,7 @@ impl Behaviour {
                 allow
             })),
             block: allow_block_list::Behaviour::default(),
-            exchange: Gated::unless_borrowed(exchange::Behaviour::new(local, exchange), gate),
+            exchange: Gated::unless_borrowed(exchange::Behaviour::new(local, exchange, nat), gate),
             fetch: Gated::unless_borrowed(fetch, gate),
             identify: Gated::everywhere(identify(keypair, AGENT_VERSION, config.is_visitor), gate),
             ping: ping::Behaviour::new(ping::Config::new().with_interval(config.ping_interval())),

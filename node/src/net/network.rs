@@ -401,6 +401,12 @@ impl Network {
         self.pause(deadline).await
     }
 
+    /// Whether a peer has reached this node at one of its addresses.
+    #[cfg(test)]
+    pub(super) fn is_reached(&self) -> bool {
+        self.swarm.external_addresses().next().is_some()
+    }
+
     /// The number of connections of all kinds.
     #[cfg(test)]
     pub(super) fn connection_count(&self) -> u32 {

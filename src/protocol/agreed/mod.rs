@@ -118,6 +118,9 @@ impl HeightOutcome {
             MethodOutcome::Subspace(own) => {
                 own.reputation.forget(place.index());
                 own.rejected.retain(|origin| *origin != place);
+                if let Some(weight) = own.weights.get_mut(place.index()) {
+                    *weight = 1.0;
+                }
                 if let Some(momenta) = &mut own.momenta {
                     Arc::make_mut(momenta).forget(place);
                 }

@@ -70,9 +70,10 @@ impl Neighbors {
         LinkTimes { shortest_s, mean_s: self.round_trip_s(), farthest_s: 0.0 }
     }
 
-    /// The shortest round trip to each neighbor that has answered, in seconds.
-    pub(in crate::protocol) fn distances_s(&self) -> impl Iterator<Item = (&NodeId, f64)> {
-        self.all.iter().filter_map(|(peer, link)| Some((peer, link.exchanges.shortest_s?)))
+    /// The shortest round trip to each neighbor that has greeted, in seconds. `None` until it has answered.
+    pub(in crate::protocol) fn distances_s(&self) -> impl Iterator<Item = (&NodeId, Option<f64>)> {
+        let greeted = self.all.iter().filter(|(_, link)| link.is_greeted());
+        greeted.map(|(peer, link)| (peer, link.exchanges.shortest_s))
     }
 }
 

@@ -27,14 +27,6 @@ pub struct Spsa {
     pub parameters: u64,
 }
 
-impl Spsa {
-    /// [`Spsa::parameters`] for a new run whose model has this number. With few parameters, the distances
-    /// between honest momenta differ too much by chance, so such a run gets ratings.
-    pub fn parameters_of(count: usize) -> u64 {
-        if count < 2048 { 0 } else { count as u64 }
-    }
-}
-
 /// The width ε of probes, as a binary logarithm.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct Width(pub i8);

@@ -1,4 +1,4 @@
-//! Records as judges: a member is left out while it keeps scoring far below the others.
+//! Records as judges: a member loses weight while it keeps scoring far below the others.
 //!
 //! Within a round, a liar can copy the others' noise, and the model's swing decides every comparison. So
 //! a member is judged by the others' records of other heights. There are two panels:
@@ -11,28 +11,27 @@
 //! A liar knows the earlier records, and can hide from them by copying their noise. It cannot do that
 //! with the later ones, unless it has the judges' rows.
 
+use std::ops::RangeInclusive;
+
 use bincode::{Decode, Encode};
 
-use super::DECAY;
+use super::{DECAY, cut_at};
 use crate::base::id::Origin;
 use crate::spsa::median;
 
-/// No height counts for more than this number of a judge's usual differences. An honest member may
-/// have had an old model for a while.
-const DIFFERENCE_MAX: f64 = 6.0;
+/// The gaps below the usual score, in units of noise, at which a member begins to lose weight, and loses all
+/// in one height. Honest members seldom get to the first, and hardly ever to the second.
+const GAP: RangeInclusive<f64> = 7.0..=16.0;
 
-/// A member fails if its score is this many units of noise below the usual one. Honest members get there in
-/// less than one height of a hundred.
-const GAP_MAX: f64 = 7.0;
+/// The weight that a member without any gap gets back in a height. A liar that stays just within the allowed
+/// gap gets none back.
+const RECOVERY: f32 = 0.25;
+
+/// Fewer members than these show their noise poorly, so their allowed gap is wider.
+const FEW_MEMBERS: f64 = 7.0;
 
 /// Smaller differences between cosines come from rounding.
 const ROUNDING: f64 = 1e-9;
-
-/// A member that a panel rejects, and how far its score is below the usual one.
-pub(super) struct Failure {
-    member: Origin,
-    gap: f64,
-}
 
 /// One panel, in which each member judges all others.
 #[derive(Clone, Debug, Default, PartialEq, Encode, Decode)]
@@ -43,35 +42,21 @@ pub(super) struct Panel {
     /// A fading sum of each height's noise, and of the number of heights. Their ratio is the unit.
     noise: f64,
     heights: f64,
-    /// The members that failed in the last height.
-    failed: Vec<Origin>,
 }
 
 impl Panel {
     /// Takes the `cosines` of a height, with a row for each judge. Rows and columns are those of the
-    /// `members`, which are in order. Fewer than half of them are `faulty`, and at least one.
-    pub(super) fn hear(
-        &mut self,
-        members: &[Origin],
-        cosines: &[Vec<f64>],
-        faulty: usize,
-    ) -> Vec<Failure> {
+    /// `members`, which are at least three and in order. Returns how far each is below the median one, in units of noise.
+    pub(super) fn hear(&mut self, members: &[Origin], cosines: &[Vec<f64>]) -> Vec<f64> {
         self.add(members, cosines);
         let scores =
             Vec::from_iter(members.iter().map(|member| median(self.opinions_on(members, *member))));
-        let allowed = GAP_MAX * self.doubt(members, &scores).max(1.0);
+        let widening = (FEW_MEMBERS / members.len() as f64).sqrt();
+        let unit = self.doubt(members, &scores).max(widening).max(1.0);
         let mut sorted = scores.clone();
         sorted.sort_by(f64::total_cmp);
-        let failure = |(&member, score): (&Origin, &f64)| {
-            // To fail, a member must be below one that liars cannot have raised. To return, it must
-            // come near the median. Otherwise a liar would be in and out by turns.
-            let rank = if self.failed.contains(&member) { members.len() / 2 } else { faulty };
-            let gap = sorted[rank] - score;
-            (gap > allowed).then_some(Failure { member, gap })
-        };
-        let failures = Vec::from_iter(members.iter().zip(&scores).filter_map(failure));
-        self.failed = failures.iter().map(|failure| failure.member).collect();
-        failures
+        let usual = sorted[(members.len() - 1) / 2];
+        scores.iter().map(|score| (usual - score).max(0.0) / unit).collect()
     }
 
     /// What each of the other `members` has found about one.
@@ -118,7 +103,8 @@ impl Panel {
         self.noise = DECAY * self.noise + noise;
         self.heights = DECAY * self.heights + 1.0;
         let unit = self.noise / self.heights;
-        let most = DIFFERENCE_MAX * usual / noise;
+        // An honest member may have had an old model for a while, and should not be out for long.
+        let most = *GAP.end();
         for judge in places() {
             for member in others(judge) {
                 let sum = &mut self.opinions[members[judge].index()][members[member].index()];
@@ -130,7 +116,6 @@ impl Panel {
 
     /// Forgets what a member has found, and what was found about it.
     pub(super) fn forget(&mut self, place: Origin) {
-        self.failed.retain(|member| *member != place);
         self.opinions.get_mut(place.index()).map(std::mem::take);
         for row in &mut self.opinions {
             row.get_mut(place.index()).map(std::mem::take);
@@ -140,21 +125,26 @@ impl Panel {
     pub(super) fn is_plausible(&self, roster_len: usize) -> bool {
         let is_row =
             |row: &Vec<f32>| row.len() <= roster_len && row.iter().all(|sum| sum.is_finite());
-        self.opinions.len().max(self.failed.len()) <= roster_len
+        self.opinions.len() <= roster_len
             && self.opinions.iter().all(is_row)
             && [self.noise, self.heights].iter().all(|sum| (0.0..=f64::MAX).contains(sum))
     }
 }
 
-/// The members with the widest gaps, in the roster's order. They are no more than may be `faulty`.
-pub(super) fn worst(mut failures: Vec<Failure>, faulty: usize) -> Vec<Origin> {
-    failures.sort_by(|a, b| b.gap.total_cmp(&a.gap));
-    let mut worst = Vec::new();
-    for Failure { member, .. } in failures {
-        if worst.len() < faulty && !worst.contains(&member) {
-            worst.push(member);
-        }
+/// The part of each member's next records that does not count, after the `earlier` and the `later` panel have
+/// found these gaps. Cuts add up over heights, and only the `faulty` largest ones stay.
+pub(super) fn cuts(before: &[f32], earlier: &[f64], later: &[f64], faulty: usize) -> Vec<f32> {
+    let cut = |member: usize| {
+        let gap = (earlier[member] * earlier[member] + later[member] * later[member]).sqrt();
+        let recovered = RECOVERY * (1.0 - cut_at(gap, 0.0..=*GAP.start()));
+        (before[member] - recovered).max(0.0) + cut_at(gap, GAP)
+    };
+    let cuts = Vec::from_iter((0..before.len()).map(cut));
+    let mut order = Vec::from_iter(0..cuts.len());
+    order.sort_by(|&a, &b| cuts[b].total_cmp(&cuts[a]));
+    let mut kept = vec![0.0; cuts.len()];
+    for &member in &order[..faulty] {
+        kept[member] = cuts[member].min(1.0);
     }
-    worst.sort();
-    worst
+    kept
 }

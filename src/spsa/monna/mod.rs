@@ -9,15 +9,19 @@
 //! M_i ← 0.88 · M_i + the mean records + w_i · d_i
 //! ```
 //!
-//! The weight `w_i` is the largest one that the [`bound`] allows. The [`judges`] leave out a member
-//! whose records keep opposing those of other heights. Both come after the
+//! The [`bound`] lowers the weight `w_i` of a member whose momentum leaves its neighbors. The [`judges`] do so
+//! if its records keep opposing those of other heights. Both come after the
 //! [cosines](crate::aggregation::Cosines), which find plain lies within a round.
+//!
+//! New weights count from the next height on. In this one, the others have already pushed back against a
+//! liar, and the model would overshoot without its records.
 
 mod bound;
 mod height;
 mod judges;
 mod vector;
 
+use std::ops::RangeInclusive;
 use std::sync::Arc;
 
 use bincode::{Decode, Encode};
@@ -25,7 +29,7 @@ use bincode::{Decode, Encode};
 use super::median;
 use crate::base::id::Origin;
 use crate::run::manifest::Parts;
-use bound::Step;
+use bound::Momentum;
 use height::Contribution;
 pub use height::HeightRecords;
 use judges::Panel;
@@ -35,14 +39,14 @@ use vector::{Packed, add, cosines, scaled};
 /// steady push, but a larger sudden one.
 const DECAY: f64 = 0.88;
 
-/// What counts of each member in a height.
+/// What counts of each member in the next height.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Weighing {
-    /// The weight that the bound leaves to each origin's records, from 0 to 1.
+    /// The weight of each origin's records, from 0 to 1.
     pub weights: Vec<f32>,
     /// The members that the judges leave out, in order.
     pub rejected: Vec<Origin>,
-    /// The momenta after the height.
+    /// The momenta so far.
     pub momenta: Arc<Momenta>,
 }
 
@@ -54,6 +58,19 @@ struct Deviation {
     noise: f64,
 }
 
+/// The parts of a member's next records that do not count. They stay while it is away, so a pause gains it nothing.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Encode, Decode)]
+struct Cuts {
+    bound: f32,
+    judges: f32,
+}
+
+/// A member's deviation before a height, and what its records add to it.
+struct Step {
+    before: Vec<f32>,
+    added: Vec<f32>,
+}
+
 /// What a run remembers of its members' records.
 #[derive(Clone, Debug, Default, PartialEq, Encode, Decode)]
 pub struct Momenta {
@@ -61,6 +78,7 @@ pub struct Momenta {
     common: Packed,
     /// By origin.
     deviations: Vec<Deviation>,
+    cuts: Vec<Cuts>,
     earlier: Panel,
     later: Panel,
 }
@@ -77,47 +95,36 @@ impl Momenta {
         let sent = records.contributions();
         // Members that are away cannot outvote anybody.
         let faulty = faulty.min(sent.len().saturating_sub(1) / 2);
-        let mut weights = vec![1.0; origins];
         let mut next = self.clone();
         if faulty == 0 {
+            let weights = vec![1.0; origins];
             return Weighing { weights, rejected: Vec::new(), momenta: Arc::new(next) };
         }
         next.deviations.resize(origins, Deviation::default());
+        next.cuts.resize(origins, Cuts::default());
         let mean = mean(&sent);
         let steps = Vec::from_iter(sent.iter().map(|records| next.step(records, &mean)));
         let mut common = scaled(DECAY, &self.common.unpack(mean.len()));
-        let rejected = next.judge(&sent, &steps, &common, faulty, parts);
-        let found = bound::weights(&steps, faulty);
-
-        for (origin, deviation) in (0..).map(Origin).zip(&mut next.deviations) {
-            match sent.iter().position(|records| records.origin == origin) {
-                Some(place) => {
-                    let weight = if parts.bound { found[place] } else { 1.0 };
-                    weights[origin.index()] = weight as f32;
-                    deviation.vector = Packed::new(&steps[place].taken(weight));
-                    deviation.noise = steps[place].noise;
-                }
-                None => deviation.fade(),
-            }
-        }
+        next.judge(&sent, &steps, &common, faulty, parts);
+        next.bound(&sent, steps, faulty, parts);
         add(&mut common, median(sent.iter().map(|records| records.size())), &mean);
         next.common = Packed::new(&common);
+
+        let weights = next.cuts.iter().map(|cuts| 1.0 - cuts.bound.max(cuts.judges)).collect();
+        let origins = (0..origins as u16).map(Origin);
+        let rejected = origins.filter(|origin| next.cuts[origin.index()].judges == 1.0).collect();
         Weighing { weights, rejected, momenta: Arc::new(next) }
     }
 
-    /// What a member's records would add to its deviation. The `mean` ones have the size 1.
+    /// What a member's records add to its deviation. The `mean` ones have the size 1.
     fn step(&self, records: &Contribution, mean: &[f32]) -> Step {
         let before = &self.deviations[records.origin.index()];
         let mut added = records.vector.clone();
         add(&mut added, -records.size(), mean);
-        Step {
-            before: scaled(DECAY, &before.vector.unpack(mean.len())),
-            added,
-            noise: DECAY * DECAY * before.noise + records.energy,
-        }
+        Step { before: scaled(DECAY, &before.vector.unpack(mean.len())), added }
     }
 
-    /// Lets records and momenta judge each other, and returns the members that fail.
+    /// Lets records and momenta judge each other.
     fn judge(
         &mut self,
         sent: &[&Contribution],
@@ -125,13 +132,14 @@ impl Momenta {
         common: &[f32],
         faulty: usize,
         parts: Parts,
-    ) -> Vec<Origin> {
+    ) {
         let members = Vec::from_iter(sent.iter().map(|records| records.origin));
-        let mut failures = Vec::new();
+        let mut later = vec![0.0; members.len()];
+        let mut earlier = later.clone();
         if parts.later_judges {
             let records = Vec::from_iter(sent.iter().map(|records| &records.vector));
             let deviations = Vec::from_iter(steps.iter().map(|step| &step.before));
-            failures.extend(self.later.hear(&members, &cosines(&records, &deviations), faulty));
+            later = self.later.hear(&members, &cosines(&records, &deviations));
         }
         if parts.earlier_judges {
             let mut momenta = Vec::from_iter(steps.iter().map(|step| step.before.clone()));
@@ -139,14 +147,43 @@ impl Momenta {
                 add(momentum, 1.0, common);
             }
             let deviations = Vec::from_iter(steps.iter().map(|step| &step.added));
-            failures.extend(self.earlier.hear(&members, &cosines(&momenta, &deviations), faulty));
+            earlier = self.earlier.hear(&members, &cosines(&momenta, &deviations));
         }
-        judges::worst(failures, faulty)
+        let before = Vec::from_iter(members.iter().map(|member| self.cuts[member.index()].judges));
+        for (member, cut) in members.iter().zip(judges::cuts(&before, &earlier, &later, faulty)) {
+            self.cuts[member.index()].judges = cut;
+        }
+    }
+
+    /// Takes the members' steps, as far as the bound has let their records count, and sets it anew.
+    fn bound(&mut self, sent: &[&Contribution], steps: Vec<Step>, faulty: usize, parts: Parts) {
+        let momentum = |(records, step): (&&Contribution, Step)| {
+            let origin = records.origin.index();
+            let mut vector = step.before;
+            add(&mut vector, f64::from(1.0 - self.cuts[origin].bound), &step.added);
+            Momentum {
+                vector,
+                noise: DECAY * DECAY * self.deviations[origin].noise + records.energy,
+            }
+        };
+        let momenta = Vec::from_iter(sent.iter().zip(steps).map(momentum));
+        let cuts = if parts.bound { bound::cuts(&momenta, faulty) } else { vec![0.0; sent.len()] };
+        for (origin, deviation) in (0..).map(Origin).zip(&mut self.deviations) {
+            match sent.iter().position(|records| records.origin == origin) {
+                Some(place) => {
+                    let Momentum { ref vector, noise } = momenta[place];
+                    *deviation = Deviation { vector: Packed::new(vector), noise };
+                    self.cuts[origin.index()].bound = cuts[place];
+                }
+                None => deviation.fade(),
+            }
+        }
     }
 
     /// Forgets the member at a place of the roster, because a new one takes it.
     pub fn forget(&mut self, place: Origin) {
         self.deviations.get_mut(place.index()).map(std::mem::take);
+        self.cuts.get_mut(place.index()).map(std::mem::take);
         self.earlier.forget(place);
         self.later.forget(place);
     }
@@ -156,7 +193,9 @@ impl Momenta {
         let is_deviation = |deviation: &Deviation| {
             deviation.vector.is_plausible(parameters) && (0.0..=f64::MAX).contains(&deviation.noise)
         };
-        self.deviations.len() <= roster_len
+        let is_part = |cut: f32| (0.0..=1.0).contains(&cut);
+        self.deviations.len().max(self.cuts.len()) <= roster_len
+            && self.cuts.iter().all(|cuts| is_part(cuts.bound) && is_part(cuts.judges))
             && self.deviations.iter().all(is_deviation)
             && self.common.is_plausible(parameters)
             && self.earlier.is_plausible(roster_len)
@@ -170,6 +209,12 @@ impl Deviation {
         self.vector = Packed::new(&scaled(DECAY, &self.vector.unpack(self.vector.len())));
         self.noise *= DECAY * DECAY;
     }
+}
+
+/// The part of a member's weight that a test takes away: none up to the start of the `range`, and all from its end on.
+fn cut_at(value: f64, range: RangeInclusive<f64>) -> f32 {
+    let part = (value - range.start()) / (range.end() - range.start());
+    if part > 0.0 { part.min(1.0) as f32 } else { 0.0 }
 }
 
 /// The mean of the records of at least one member, at the size 1.

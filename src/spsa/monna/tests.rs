@@ -106,6 +106,27 @@ fn each_panel_finds_members_that_oppose_the_others_and_names_only_them() {
 }
 
 #[test]
+fn a_pause_gives_a_liar_no_weight_back() {
+    let members = with_liars([HONEST; 5], Member { gradient: -1.0, ..HONEST });
+    let momenta = weighings(&members, 4, Parts::default()).pop().unwrap().momenta;
+    let mut sent = HeightRecords::new(BASIS, PARAMETERS, PROBES);
+    for origin in (0..5).map(Origin) {
+        sent.add(Round(0), origin, vec![(Slot(0), 1.0)]);
+    }
+    assert_eq!(momenta.weigh(&sent, 7, 2, Parts::default()).weights[5..], [0.0; 2]);
+}
+
+#[test]
+fn small_gaps_add_up_and_weight_returns_only_well_within_the_allowed_gap() {
+    let cuts = |before: f32, gap: f64| {
+        judges::cuts(&[before, 0.0, 0.0], &[gap, 0.0, 0.0], &[0.0; 3], 1)[0]
+    };
+    assert_eq!([cuts(0.0, 7.0), cuts(0.0, 11.5), cuts(0.5, 11.5)], [0.0, 0.5, 1.0]);
+    assert_eq!([cuts(1.0, 7.0), cuts(1.0, 0.0), cuts(0.1, 0.0)], [1.0, 0.75, 0.0]);
+    assert_eq!(judges::cuts(&[0.0; 3], &[9.0, 0.0, 0.0], &[0.0, 20.0, 0.0], 1), [0.0, 1.0, 0.0]);
+}
+
+#[test]
 fn a_new_member_inherits_nothing_of_its_place() {
     let members = with_liars([HONEST; 5], Member { gradient: -1.0, ..HONEST });
     let mut momenta = Momenta::clone(&weighings(&members, 4, Parts::default())[3].momenta);
@@ -121,7 +142,7 @@ fn a_new_member_inherits_nothing_of_its_place() {
 fn momenta_have_the_same_bits_on_every_machine() {
     let members = with_liars([HONEST; 5], Member { push: 1.0, ..HONEST });
     let bytes = codec::encode(&weighings(&members, 3, Parts::default())[2].momenta);
-    assert_eq!(&blake3::hash(&bytes).to_hex()[..16], "407672016de2964e");
+    assert_eq!(&blake3::hash(&bytes).to_hex()[..16], "1e8f5fcd62552665");
 }
 
 proptest! {

@@ -36,10 +36,6 @@ pub(super) fn scaled(factor: f64, vector: &[f32]) -> Vec<f32> {
     vector.iter().map(|value| factor as f32 * value).collect()
 }
 
-pub(super) fn difference(first: &[f32], second: &[f32]) -> Vec<f32> {
-    first.iter().zip(second).map(|(first, second)| first - second).collect()
-}
-
 /// The cosine of each of the `rows` with each of the `columns`. It is 0 for a vector of zeros.
 pub(super) fn cosines(rows: &[impl AsRef<[f32]>], columns: &[impl AsRef<[f32]>]) -> Vec<Vec<f64>> {
     let length = |vector: &[f32]| dot(vector, vector).sqrt().max(1e-100);

@@ -79,10 +79,15 @@ pub(super) fn why_weightless(protocol: &Protocol, origin: Origin) -> Option<&'st
     if let Some(cause) = Cause::of(state, origin) {
         return Some(cause.reason());
     }
-    if protocol.manifest().sparse.is_none() && state.suspected().contains(&origin) {
-        return Some("its values do not match those of its auditors");
-    }
-    state.attendance_of(origin).lasting().filter(|finding| finding.leaves_out()).map(reason)
+    let lasting = state.attendance_of(origin).lasting().filter(|finding| finding.leaves_out());
+    suspicion(protocol, origin).or(lasting.map(reason))
+}
+
+/// The reason if a member has no weight after its audits. Its finding says only that it had none.
+fn suspicion(protocol: &Protocol, origin: Origin) -> Option<&'static str> {
+    let is_suspected =
+        protocol.manifest().sparse.is_none() && protocol.state().suspected().contains(&origin);
+    is_suspected.then_some("its values do not match those of its auditors")
 }
 
 /// A few words for a table of members.
@@ -108,6 +113,10 @@ fn sentence(
     let (name, is_me) = (names.label(member), *member == protocol.id());
     let who = if is_me { format!("this is you: {name}") } else { name };
     let verdict = if finding.leaves_out() { "is left out" } else { "does not fit" };
+    let origin = protocol.state().roster().origin(member);
+    if let Some(reason) = origin.and_then(|origin| suspicion(protocol, origin)) {
+        return format!("{who} {verdict} {rounds}: {reason}");
+    }
     let mut text = format!("{who} {verdict} {rounds}: {}", reason(finding));
     let is_pair = protocol.state().on_duty(protocol.manifest()).is_some_and(|all| all.len() == 2);
     let is_open = is_pair && finding != Finding::Empty;

@@ -32,7 +32,6 @@ pub(in super::super) struct Handler {
     inbound: Inbound,
     openings_left: u32,
     surplus_left: u32,
-    opened: bool,
     /// Events for the behaviour. At most the frames of one read of [`READ_LEN`] bytes, and a few more.
     events: VecDeque<ToBehaviour>,
 }
@@ -40,7 +39,7 @@ pub(in super::super) struct Handler {
 /// An event that a connection reports to the behaviour.
 #[derive(Debug)]
 pub(in super::super) enum ToBehaviour {
-    /// The peer speaks the protocol.
+    /// The peer has opened its stream, so it offers this connection as a link.
     Opened,
     Frame(Vec<u8>),
     /// The peer broke the protocol. Its stream is no longer read.
@@ -101,16 +100,13 @@ impl Handler {
             outbox,
             outbound: Outbound::Wanted,
             inbound: Inbound::Waiting,
-            opened: false,
             events: VecDeque::new(),
         }
     }
 
-    fn on_opened(&mut self) {
-        if !self.opened {
-            self.opened = true;
-            self.events.push_back(ToBehaviour::Opened);
-        }
+    /// A handler that never offers its connection as a link, and drops the peer's stream.
+    pub(super) fn passive(outbox: Arc<Outbox>) -> Self {
+        Self { outbound: Outbound::Closed, inbound: Inbound::Closed, ..Self::new(0, outbox) }
     }
 
     fn on_inbound(&mut self, stream: Stream) {
@@ -118,7 +114,7 @@ impl Handler {
             Inbound::Waiting => {
                 let decoder = FrameDecoder::new(self.frame_len_max);
                 self.inbound = Inbound::Open { stream, decoder };
-                self.on_opened();
+                self.events.push_back(ToBehaviour::Opened);
             }
             _ if self.surplus_left > 0 => self.surplus_left -= 1,
             Inbound::Open { .. } | Inbound::Closed => {
@@ -255,7 +251,6 @@ impl ConnectionHandler for Handler {
                 let stream = opened.protocol;
                 self.outbound =
                     Outbound::Open { stream, buffer: Vec::new(), written: 0, needs_flush: false };
-                self.on_opened();
             }
             ConnectionEvent::DialUpgradeError(failure) => self.on_opening_failed(failure.error),
             _ => {}

@@ -11,6 +11,9 @@
 //! - If both ends dialed at about the same time, the connection that the smaller peer id dialed wins.
 //! - Otherwise the newer connection wins, because the older one may belong to a process that no longer exists.
 //!
+//! AutoNAT calls a linked peer from a new port, to test one of its addresses. Such a call never becomes the link: frames
+//! would be lost with the old one, and libp2p's client keeps a core busy for 5 s if a call ends before its test.
+//!
 //! The ends may disagree for a moment. Frames that arrive on a connection that is not the link are dropped. That
 //! connection never becomes the link; it is closed instead.
 //!
@@ -36,6 +39,7 @@ use libp2p::swarm::{
 };
 use libp2p::{Multiaddr, PeerId, StreamProtocol};
 
+use super::address::without_peer;
 use super::{LinkStatus, NetworkEvent};
 pub(super) use frame::FRAME_LEN_LIMIT;
 pub use frame::FrameError;
@@ -65,8 +69,10 @@ pub(super) struct LinkLimits {
 pub(super) struct Behaviour {
     local: PeerId,
     limits: LinkLimits,
-    /// Handlers' queues of connections that are not established yet.
-    starting: BTreeMap<ConnectionId, Arc<Outbox>>,
+    /// Whether this node tests the addresses of its peers. Its other dials then come from its listening port.
+    calls_back: bool,
+    /// Connections that are not established yet.
+    starting: BTreeMap<ConnectionId, Starting>,
     peers: BTreeMap<PeerId, PeerState>,
     /// At most a few events per connection event: the swarm empties the queue before it handles the next one.
     events: VecDeque<ToSwarm<NetworkEvent, Infallible>>,
@@ -130,12 +136,20 @@ struct PeerState {
     bytes_received: u64,
 }
 
+struct Starting {
+    /// The queue of its handler.
+    outbox: Arc<Outbox>,
+    is_test: bool,
+}
+
 struct Carrier {
     id: ConnectionId,
     address: Multiaddr,
     outbox: Arc<Outbox>,
     ranking: Ranking,
-    /// Whether the peer speaks the protocol on this connection.
+    /// Whether this node has dialed it only to test the address.
+    is_test: bool,
+    /// Whether the peer has opened its stream on this connection.
     opened: bool,
     /// Why the connection is being closed, if it is. It is then ignored in the choice of a link.
     closing: Option<DownReason>,
@@ -155,10 +169,11 @@ struct Ranking {
 }
 
 impl Behaviour {
-    pub(super) fn new(local: PeerId, limits: LinkLimits) -> Self {
+    pub(super) fn new(local: PeerId, limits: LinkLimits, calls_back: bool) -> Self {
         Self {
             local,
             limits,
+            calls_back,
             starting: BTreeMap::new(),
             peers: BTreeMap::new(),
             events: VecDeque::new(),
@@ -190,6 +205,17 @@ impl Behaviour {
             self.close_connection(id, connection, DownReason::Replaced);
         }
         self.wake();
+    }
+
+    /// Closes the connection with which an address of the peer was tested.
+    pub(super) fn end_test(&mut self, id: PeerId, address: &Multiaddr) {
+        let address = without_peer(address.clone());
+        let mut connections = self.peers.get(&id).into_iter().flat_map(|peer| &peer.connections);
+        let test = connections.find(|it| it.is_test && without_peer(it.address.clone()) == address);
+        if let Some(test) = test {
+            self.events.push_back(close(id, CloseConnection::One(test.id)));
+            self.wake();
+        }
     }
 
     /// The peers that have a link.
@@ -238,7 +264,12 @@ impl Behaviour {
     /// Makes the handler of a new connection, unless the peer has too many connections.
     ///
     /// libp2p's own connection limits cannot check this, because they do not apply to wanted peers.
-    fn handler(&mut self, id: ConnectionId, peer: PeerId) -> Result<Handler, ConnectionDenied> {
+    fn handler(
+        &mut self,
+        id: ConnectionId,
+        peer: PeerId,
+        is_test: bool,
+    ) -> Result<Handler, ConnectionDenied> {
         let limits = &self.limits;
         let max = CONNECTIONS_PER_PEER_MAX;
         if self.peers.get(&peer).is_some_and(|peer| peer.connections.len() >= max) {
@@ -248,12 +279,16 @@ impl Behaviour {
         if self.finishing {
             outbox.finish();
         }
-        self.starting.insert(id, outbox.clone());
-        Ok(Handler::new(limits.frame_len_max, outbox))
+        self.starting.insert(id, Starting { outbox: outbox.clone(), is_test });
+        Ok(if is_test {
+            Handler::passive(outbox)
+        } else {
+            Handler::new(limits.frame_len_max, outbox)
+        })
     }
 
     fn on_established(&mut self, event: ConnectionEstablished<'_>) {
-        let outbox = self
+        let Starting { outbox, is_test } = self
             .starting
             .remove(&event.connection_id)
             .expect("a handler was made for every connection that is established");
@@ -273,6 +308,7 @@ impl Behaviour {
             address,
             outbox,
             ranking,
+            is_test,
             opened: false,
             closing: None,
             tainted: false,
@@ -290,6 +326,10 @@ impl Behaviour {
         let connection = peer.connections.remove(index);
         if peer.link == Some(connection.id) {
             peer.link = None;
+            // While any connection is left, the peer is not dialed again.
+            for test in peer.connections.iter().filter(|connection| connection.is_test) {
+                self.events.push_back(close(event.peer_id, CloseConnection::One(test.id)));
+            }
             let reason = connection.closing.unwrap_or_else(|| match event.cause {
                 Some(error) => DownReason::Lost(error.to_string()),
                 None => DownReason::Closed,
@@ -439,7 +479,7 @@ impl NetworkBehaviour for Behaviour {
         _local: &Multiaddr,
         _remote: &Multiaddr,
     ) -> Result<THandler<Self>, ConnectionDenied> {
-        self.handler(id, peer)
+        self.handler(id, peer, false)
     }
 
     fn handle_established_outbound_connection(
@@ -448,9 +488,10 @@ impl NetworkBehaviour for Behaviour {
         peer: PeerId,
         _remote: &Multiaddr,
         _role: Endpoint,
-        _port_use: PortUse,
+        port: PortUse,
     ) -> Result<THandler<Self>, ConnectionDenied> {
-        self.handler(id, peer)
+        let has_direct_link = self.link(&peer).is_some_and(|link| !link.ranking.relayed);
+        self.handler(id, peer, self.calls_back && port == PortUse::New && has_direct_link)
     }
 
     fn on_swarm_event(&mut self, event: FromSwarm<'_>) {

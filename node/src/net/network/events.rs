@@ -168,6 +168,10 @@ impl Network {
                     self.relays.need();
                 }
             }
+            BehaviourEvent::AutonatServer(test) => {
+                tracing::debug!(peer = %test.client, address = %test.tested_addr, "tested an address");
+                self.swarm.behaviour_mut().exchange.end_test(test.client, &test.tested_addr);
+            }
             BehaviourEvent::Mdns(mdns::Event::Discovered(found))
             | BehaviourEvent::Mdns6(mdns::Event::Discovered(found)) => {
                 let mut peers: BTreeMap<PeerId, Vec<Multiaddr>> = BTreeMap::new();

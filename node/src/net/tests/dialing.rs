@@ -194,3 +194,22 @@ async fn a_line_that_breaks_silently_is_noticed() {
         "{reason}"
     );
 }
+
+#[tokio::test]
+async fn a_call_that_tests_an_address_leaves_the_link_as_it_is() {
+    let with_nat = || NetworkConfig { nat: true, ..tcp() };
+    let (mut a, _) = Node::start(with_nat()).await;
+    let (mut b, at_b) = Node::start(with_nat()).await;
+    a.network.dial(at_b);
+    a.until_among(&mut [&mut b], connected).await;
+    // AutoNAT begins after 5 s, and its call is closed after the test.
+    let tested = async {
+        while !a.network.is_reached() || a.network.connection_count() > 1 {
+            let both = &mut [&mut a, &mut b];
+            let _ = tokio::time::timeout(Duration::from_millis(100), drive(both)).await;
+        }
+    };
+    tokio::time::timeout(LIMIT, tested).await.expect("the address is tested");
+    let mut seen = a.seen.iter().chain(&b.seen);
+    assert!(!seen.any(|event| matches!(event, NetworkEvent::Disconnected { .. })), "{:?}", a.seen);
+}

@@ -205,7 +205,7 @@ pub(super) fn conclude(
     updates: &[(u64, Arc<RoundUpdate>)],
     audited: Option<Audited<'_>>,
     search: Option<Arc<Search>>,
-    weighing: Option<&Weighing>,
+    weighing: Option<Weighing>,
 ) -> Conclusion {
     let (manifest, state, settings) = (&rules.manifest, records.state, records.settings);
     let SubspaceSettings { exponent, ref pace, .. } = *settings.subspace();
@@ -238,7 +238,7 @@ pub(super) fn conclude(
         heights_max = heights_max.min(left.saturating_add(settings.height + 1));
     }
     let mut report = median_report(state, manifest, &reports);
-    if rating::follows_new_verdict(state, settings) {
+    if weighing.is_none() && rating::follows_new_verdict(state, settings) {
         report.loss = f32::NAN;
     }
     let Watched { mut stopping, guard, rollback, learning_rate_max } = state.watch_loss(
@@ -248,13 +248,18 @@ pub(super) fn conclude(
         (pace.usual, pace_next.usual),
         guard::least_step(state.learning_rate(manifest, 0), adjusts),
     );
-    let rejected = match weighing {
+    // Ballots reject members in this height, and judges in the next one.
+    let rejected = match &weighing {
         Some(weighing) => weighing.rejected.clone(),
         None => rating::rejected(manifest, records),
     };
+    let left_out = match weighing {
+        Some(_) => rating::rejected_before(state, settings.height, 1),
+        None => &rejected,
+    };
     let mut attendance = manifest
         .has_references()
-        .then(|| references::attendance(manifest, records, updates, &rejected));
+        .then(|| references::attendance(manifest, records, updates, left_out));
     if let Some(attendance) = &mut attendance
         && attendance.void_rounds >= manifest.rounds_per_height
     {
@@ -280,8 +285,8 @@ pub(super) fn conclude(
         size_next: spsa::next_size(manifest, records, &reports),
         watch: Watch::default(),
         rejected,
-        weights: weighing.map_or(Vec::new(), |weighing| weighing.weights.clone()),
-        momenta: weighing.map(|weighing| Arc::clone(&weighing.momenta)),
+        weights: weighing.as_ref().map_or(Vec::new(), |weighing| weighing.weights.clone()),
+        momenta: weighing.map(|weighing| weighing.momenta),
         reputation: reputation(manifest, records, updates),
     };
     let (exclusions, distrusted) = verdicts::judge(manifest, state, &mut own, rollback);

@@ -18,7 +18,7 @@ use crate::base::time::Time;
 use crate::protocol::deciding::Deciding;
 use crate::protocol::method::Context;
 use crate::protocol::run::Run;
-use crate::protocol::{EDGE_RATE_MAX, LAG_ROUNDS};
+use crate::protocol::{EDGE_RATE_MAX, LAG_ROUNDS, OPEN_HEIGHTS};
 use crate::run::manifest::DataMode;
 
 /// With private rows, a round lasts at most this many times as long as this node needs for it.
@@ -26,6 +26,14 @@ const SLOWDOWN_MAX: f64 = 3.0;
 
 /// The longest round trip that counts, in seconds. It reaches any continent.
 const DISTANCE_MAX_S: f64 = 0.4;
+
+/// A height waits for this number of round trips. A distant member hears of a round late, its record travels
+/// back, and an exchange may be under way when it is ready.
+const ROUND_TRIPS: f64 = 3.0;
+
+/// The first heights wait for this number of round trips, because new connections begin slowly. A distant member
+/// that misses them needs many more to catch up.
+const START_ROUND_TRIPS: f64 = 6.0;
 
 /// For whom this node waits, and the times that bound its waits.
 #[derive(Debug, Default)]
@@ -38,6 +46,8 @@ pub(super) struct Awaiting {
     pub(super) round_s: Option<f64>,
     /// The round trip to the most distant neighbor among the members, in seconds.
     pub(super) farthest_s: f64,
+    /// Whether one of them is a neighbor whose round trip is not known yet.
+    has_new_link: bool,
     /// The round trip of this node's usual link, in seconds.
     own_distance_s: f64,
 }
@@ -49,11 +59,16 @@ impl Awaiting {
     }
 
     /// How long a closed height waits for records. The next height hides this wait, and leaves some
-    /// rounds for the decision. A distant member hears of a round late, and its record travels back.
-    pub(super) fn height_wait(&self, run: &Run) -> Option<Time> {
+    /// rounds for the decision.
+    pub(super) fn height_wait(&self, run: &Run, height: u64) -> Option<Time> {
         let rounds = u64::from(run.rules.manifest.rounds_per_height);
         let rounds = rounds.saturating_sub(LAG_ROUNDS).max(LAG_ROUNDS);
-        Some(Time::from_secs_f64(rounds as f64 * self.round_s? + 2.0 * self.farthest_s))
+        let link_s = match height < OPEN_HEIGHTS {
+            true if self.has_new_link => START_ROUND_TRIPS * DISTANCE_MAX_S,
+            true => START_ROUND_TRIPS * self.farthest_s,
+            false => ROUND_TRIPS * self.farthest_s,
+        };
+        Some(Time::from_secs_f64(rounds as f64 * self.round_s? + link_s))
     }
 
     /// The awaited members of a height.
@@ -128,8 +143,10 @@ impl ProjectedTraining {
         let is_awaited = |origin: Origin| awaiting.members.binary_search(&origin).is_ok();
         let distances = neighbors.distances_s();
         let distances = distances.filter(|(id, _)| deciding.origin(id).is_some_and(is_awaited));
+        let distances = Vec::from_iter(distances.map(|(_, distance_s)| distance_s));
+        awaiting.has_new_link = distances.contains(&None);
         awaiting.farthest_s =
-            distances.map(|(_, distance_s)| distance_s).fold(0.0, f64::max).min(DISTANCE_MAX_S);
+            distances.into_iter().flatten().fold(0.0, f64::max).min(DISTANCE_MAX_S);
     }
 
     /// Whether the oldest open round lacks a record for which it may wait.

@@ -44,7 +44,7 @@ impl ProjectedTraining {
         let is_open = !deciding.is_complete(height)
             && !self.is_measuring_before(run, run.rules.first_round(height + 1));
         let closed_at = self.own.get(&height)?.closed_at.filter(|_| is_open)?;
-        if let Some(wait) = self.awaiting.as_ref().and_then(|it| it.height_wait(run)) {
+        if let Some(wait) = self.awaiting.as_ref().and_then(|it| it.height_wait(run, height)) {
             return Some(closed_at + wait);
         }
         let round_s = self.own_round_s(run).unwrap_or(0.0);

@@ -41,7 +41,6 @@ use crate::protocol::deciding::Deciding;
 use crate::protocol::method::{Activity, Context, Method, Notice, View, Weights};
 use crate::protocol::run::Run;
 use crate::protocol::{Event, Input, Output, Stats, Tempo};
-use crate::spsa::monna::Weighing;
 pub(super) use agreed::ProjectedRules;
 use awaiting::Awaiting;
 use closing::Closing;
@@ -60,8 +59,6 @@ pub(super) struct ProjectedTraining {
     awaiting: Option<Awaiting>,
     worker: Worker,
     rating: Option<Rating>,
-    /// What MoNNA has found in the height that is being certified.
-    weighing: Option<Weighing>,
     stopwatch: Stopwatch,
     /// This node's part in the open heights.
     own: BTreeMap<u64, OwnHeight>,
@@ -80,7 +77,6 @@ impl ProjectedTraining {
             awaiting: run.rules.manifest.awaits_members().then(Awaiting::default),
             worker: Worker::new(run),
             rating: Rating::new(run),
-            weighing: None,
             stopwatch: Stopwatch::default(),
             own: BTreeMap::new(),
             convicted: BTreeMap::new(),
@@ -121,10 +117,7 @@ impl ProjectedTraining {
         while self.rounds.closed < rounds.end {
             self.close(run, self.rounds.closed, now);
         }
-        self.weighing = self.weigh(run, deciding);
-        // Later rounds take new weights at once, so that the model jumps only once.
-        let changed = if self.has_new_weights(deciding) { self.rounds.closed } else { rounds.end };
-        self.rounds.dirty.extend(rounds.start..changed);
+        self.rounds.dirty.extend(rounds);
         self.settle(run, deciding, out);
     }
 
@@ -212,7 +205,7 @@ impl Method for ProjectedTraining {
                 self.count_rounds(run, deciding);
             }
             Notice::Committed(exclusions) => {
-                self.weighing = None;
+                self.take_new_weights(run, deciding);
                 self.convict(deciding, exclusions, out);
                 self.roll_back(&run.rules, deciding, out);
                 self.return_to_best(&run.rules, deciding, out);
@@ -256,7 +249,7 @@ impl Method for ProjectedTraining {
             after.expect("its rounds are closed")
         });
         let updates = self.updates_of(rules, height);
-        agreed::conclude(rules, records, &updates, audited, search, self.weighing.as_ref())
+        agreed::conclude(rules, records, &updates, audited, search, self.weigh(run, deciding))
     }
 
     fn deadline(&self, node: Context<'_>, is_started: bool, is_recovering: bool) -> Option<Time> {

@@ -97,7 +97,13 @@ pub(super) fn attendance(
     for (origin, attended) in (0..).map(Origin).zip(&mut attendance.members) {
         let sent = judged().filter(|(within, _)| records.has_values(*within, origin));
         let weights = sent.filter_map(|(_, (_, update))| update.weights.get(origin.index()));
-        if let Some(most) = weights.copied().reduce(f64::max) {
+        let weights = Vec::from_iter(weights.copied());
+        // People are told of a finding in a member's first height. One or two records fail by chance.
+        let is_too_early = attended.judged == 0 && 2 * weights.len() < rounds().len();
+        if is_too_early && manifest.awaits_members() {
+            continue;
+        }
+        if let Some(most) = weights.into_iter().reduce(f64::max) {
             let was_rejected = |back| {
                 rejected_before(records.state, records.settings.height, back).contains(&origin)
             };

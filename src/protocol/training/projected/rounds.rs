@@ -12,6 +12,7 @@ use super::records::{Records, weightless};
 use super::references::{self, Heard};
 use super::searching::Searches;
 use super::subspace::{clipped_updates, outer_step};
+use super::weighing::Standing;
 use crate::aggregation::{RoundRecords, Rule};
 use crate::base::digest::ChainDigest;
 use crate::base::id::{Height, Origin, Round};
@@ -285,7 +286,7 @@ impl ProjectedTraining {
         let settings = deciding.settings(run.rules.height_of(round))?;
         let (records, within) = self.records_of(run, deciding, round)?;
         let outer_step = outer_step(&run.rules, round, &records, within);
-        let standing = self.standing(run, deciding, records);
+        let standing = Standing::of(run, deciding, records);
         let is_mean =
             manifest.subspace.selection == Rule::Mean && manifest.subspace.overrides.rule.is_none();
         if is_mean && manifest.spsa.is_none() {

@@ -7,15 +7,11 @@ use crate::aggregation::Cosines;
 use crate::aggregation::quorum::Duty;
 use crate::base::id::{Origin, Round};
 use crate::protocol::Test;
-use crate::protocol::agreed::{HeightOutcome, HeightSettings};
+use crate::protocol::agreed::HeightSettings;
 use crate::protocol::deciding::Deciding;
 use crate::protocol::run::Run;
 use crate::run::manifest::Manifest;
 use crate::spsa::monna::{HeightRecords, Weighing};
-
-/// The last heights of a run keep the weights that they begin with. New weights take a liar out of rounds in
-/// which the others have already pushed back, and the model needs about this long to recover from that.
-const SETTLED_HEIGHTS: u64 = 2;
 
 /// What the defense has found before it looks at a round.
 #[derive(Default)]
@@ -24,6 +20,24 @@ pub(super) struct Standing {
     pub(super) rejected: Vec<Origin>,
     /// The most weight of each origin. A missing one is 1.
     pub(super) weights: Vec<f32>,
+}
+
+impl Standing {
+    /// What is known of the members in a height. Until the height before it is certified, its rounds
+    /// get the newest weights.
+    pub(super) fn of(run: &Run, deciding: &Deciding, records: Records<'_>) -> Standing {
+        let Records { state, settings, .. } = records;
+        if run.rules.manifest.momentum_len(settings.roster_len).is_none() {
+            let rejected = rejected_so_far(run, deciding, records);
+            return Standing { rejected, weights: Vec::new() };
+        }
+        let before = settings.height.min(state.certified()).checked_sub(1);
+        let Some(outcome) = before.and_then(|height| state.outcome(height)) else {
+            return Standing::default();
+        };
+        let outcome = outcome.subspace();
+        Standing { rejected: outcome.rejected.clone(), weights: outcome.weights.clone() }
+    }
 }
 
 /// The number of rounds that a member measures before the first of them is closed.
@@ -37,21 +51,12 @@ pub(super) fn staleness_of(manifest: &Manifest, settings: &HeightSettings, membe
 }
 
 impl ProjectedTraining {
-    /// Weighs the members of the height that was decided just now, if it has momenta.
+    /// Weighs the members after the height that was decided just now, if it has momenta.
     pub(super) fn weigh(&self, run: &Run, deciding: &Deciding) -> Option<Weighing> {
         let height = deciding.certified();
         let settings = deciding.settings(height)?;
         let manifest = &run.rules.manifest;
         let parameters = manifest.momentum_len(settings.roster_len)?;
-        let cache = run.cache.as_ref().zip(deciding.certified_key(height));
-        if let Some(known) = cache.and_then(|(cache, key)| cache.lock().next_state(height, &key)) {
-            let outcome = known.state.last()?.subspace();
-            return Some(Weighing {
-                weights: outcome.weights.clone(),
-                rejected: outcome.rejected.clone(),
-                momenta: outcome.momenta.clone()?,
-            });
-        }
         let faulty = settings.subspace().duty.as_ref().map_or(0, Duty::faulty);
         let whole = settings.subspace().assignment_len * manifest.rounds_per_height as usize;
         let mut sent = HeightRecords::new(manifest.basis(), parameters, whole);
@@ -63,20 +68,10 @@ impl ProjectedTraining {
                 }
             }
         }
-        let state = deciding.state();
-        let last = state.last().map(HeightOutcome::subspace);
-        let before = last.and_then(|last| last.momenta.clone());
+        let before = deciding.state().last().and_then(|last| last.subspace().momenta.clone());
         let parts = manifest.subspace.overrides.parts;
         let mut weighing =
             before.unwrap_or_default().weigh(&sent, settings.roster_len, faulty, parts);
-        if let Some(last) = last
-            && height + SETTLED_HEIGHTS >= state.stopping(manifest).heights()
-        {
-            weighing.rejected.clone_from(&last.rejected);
-            for (weight, before) in weighing.weights.iter_mut().zip(&last.weights) {
-                *weight = *before;
-            }
-        }
         if parts.ratings {
             weighing
                 .rejected
@@ -97,7 +92,7 @@ impl ProjectedTraining {
     ) -> Option<Vec<(Origin, Test)>> {
         let manifest = &run.rules.manifest;
         let (records, within) = self.records_of(run, deciding, round.0)?;
-        let standing = self.standing(run, deciding, records);
+        let standing = Standing::of(run, deciding, records);
         let has_momenta = manifest.momentum_len(records.settings.roster_len).is_some();
         let test = |origin: Origin| match standing.rejected.contains(&origin) {
             _ if records.settings.subspace().is_suspected(origin) => Test::Audits,
@@ -114,40 +109,12 @@ impl ProjectedTraining {
         Some(weightless.map(|origin| (origin, test(origin))).collect())
     }
 
-    /// Whether the height that was decided just now weighs the members differently from the one before.
-    pub(super) fn has_new_weights(&self, deciding: &Deciding) -> bool {
-        let Some(weighing) = &self.weighing else { return false };
-        let last = deciding.state().last().map(HeightOutcome::subspace);
-        last.is_none_or(|last| {
-            last.weights != weighing.weights || last.rejected != weighing.rejected
-        })
-    }
-
-    /// What is known of the members in a height. Until it is decided, its rounds get what the last
-    /// decided height has found.
-    pub(super) fn standing(
-        &self,
-        run: &Run,
-        deciding: &Deciding,
-        records: Records<'_>,
-    ) -> Standing {
-        let Records { state, settings, .. } = records;
-        if run.rules.manifest.momentum_len(settings.roster_len).is_none() {
-            let rejected = rejected_so_far(run, deciding, records);
-            return Standing { rejected, weights: Vec::new() };
+    /// Gives new weights to the rounds that are closed already, so that the model changes only once.
+    pub(super) fn take_new_weights(&mut self, run: &Run, deciding: &Deciding) {
+        let mut weights = deciding.state().recent().map(|outcome| &outcome.subspace().weights);
+        if weights.next().is_some_and(|new| !new.is_empty() && Some(new) != weights.next()) {
+            let first = run.rules.first_round(deciding.certified());
+            self.rounds.dirty.extend(first..self.rounds.closed.max(first));
         }
-        if let Some(weighing) = &self.weighing
-            && settings.height >= state.certified()
-        {
-            return Standing {
-                rejected: weighing.rejected.clone(),
-                weights: weighing.weights.clone(),
-            };
-        }
-        let Some(outcome) = state.outcome(settings.height).or(state.last()) else {
-            return Standing::default();
-        };
-        let outcome = outcome.subspace();
-        Standing { rejected: outcome.rejected.clone(), weights: outcome.weights.clone() }
     }
 }
