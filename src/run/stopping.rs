@@ -380,8 +380,7 @@ mod tests {
     #[test]
     fn spsa_waits_for_a_lower_loss_as_long_as_it_has_learned() {
         let mut spsa = run(1);
-        spsa.spsa =
-            Some(Spsa { probes: 96, rows: 1, fixed: false, width: Width::USUAL, parameters: 0 });
+        spsa.spsa = Some(Spsa { probes: 96, rows: 1, fixed: false, width: Width::USUAL });
         // The loss is flat from model 25 to 47.
         let loss = |at: f32| 0.99_f32.powf(at.min(25.0) + at.max(47.0) - 47.0);
         assert_eq!([run(1), spsa].map(|run| follow(run, loss, |_| 1.0).is_flat()), [true, false]);

@@ -335,6 +335,8 @@ fn some_manifest(n: usize, rng: &mut KeyedRng) -> Manifest {
         },
         ..Manifest::template()
     };
+    // A quarter of the runs has no momenta.
+    manifest.subspace.parameters = 100 * (manifest.seed % 4);
     // In half of the runs, members take local steps.
     if manifest.seed % 2 == 1 {
         manifest.subspace =
@@ -387,7 +389,6 @@ fn with_spsa(mut manifest: Manifest, rng: &mut KeyedRng) -> Manifest {
         fixed: rng.index(3) == 0,
         width: Default::default(),
         // A quarter of the runs has ratings instead of momenta.
-        parameters: 100 * (manifest.seed % 4),
     });
     manifest
 }

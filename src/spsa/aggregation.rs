@@ -184,22 +184,24 @@ pub fn choose(manifest: &Manifest, window: &[&RoundRecords], candidates: Candida
         reputation: candidates.reputation,
     };
     let mut choice = manifest.rule().choose(&momenta, candidates.faulty);
-    if manifest.subspace.overrides.trusts_all {
+    let overrides = &manifest.subspace.overrides;
+    if overrides.trusts_all || !overrides.parts.cosines {
         choice.weights = Rule::Mean.selection().choose(&momenta, 0).weights;
-    } else if manifest.has_spsa_defense() {
-        if !manifest.subspace.overrides.parts.cosines {
-            choice.weights = Rule::Mean.selection().choose(&momenta, 0).weights;
-        }
-        for (weight, most) in choice.weights.iter_mut().zip(candidates.weights) {
-            *weight *= f64::from(*most);
-        }
-        for origin in candidates.rejected {
-            choice.weights[origin.index()] = 0.0;
-        }
-    } else if let Some(round) = window.last()
+    }
+    if overrides.trusts_all {
+        return choice;
+    }
+    if let Some(round) = window.last()
+        && !manifest.has_spsa_defense()
         && manifest.ruleset().subspace.noise_tolerance
     {
         spare_small_members(&mut choice.weights, round, candidates);
+    }
+    for (weight, most) in choice.weights.iter_mut().zip(candidates.weights) {
+        *weight *= f64::from(*most);
+    }
+    for origin in candidates.rejected {
+        choice.weights[origin.index()] = 0.0;
     }
     choice
 }

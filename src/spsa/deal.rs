@@ -139,7 +139,7 @@ mod tests {
 
     fn dealt(slots_per_round: u32, members: u16, probes: u16, fixed: bool) -> Vec<BTreeSet<Slot>> {
         let manifest = Manifest {
-            spsa: Some(Spsa { probes, rows: 1, fixed, width: Default::default(), parameters: 0 }),
+            spsa: Some(Spsa { probes, rows: 1, fixed, width: Default::default() }),
             ..Manifest::template_with(Subspace {
                 slots_per_round,
                 redundancy: 3,

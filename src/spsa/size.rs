@@ -58,7 +58,6 @@ pub fn settings(manifest: &Manifest, row_s: Option<f64>, fixed: Option<u16>) -> 
         rows: quarter.div_ceil(parts as u32),
         fixed: fixed.is_some(),
         width: manifest.probe_width(),
-        parameters: manifest.spsa.map_or(0, |spsa| spsa.parameters),
     }
 }
 

@@ -97,7 +97,7 @@ impl SubspaceOutcome {
             && self.weights.len() <= roster_len
             && self.weights.iter().all(|weight| (0.0..=1.0).contains(weight))
             && self.momenta.as_ref().is_none_or(|momenta| {
-                manifest.spsa.is_some_and(|spsa| momenta.is_plausible(roster_len, spsa.parameters))
+                momenta.is_plausible(roster_len, manifest.subspace.parameters)
             })
             && self.lengths.is_plausible()
             && self.audits.iter().all(Sample::is_plausible)

@@ -363,6 +363,16 @@ fn other_data_and_another_base_model_than_the_runs_are_refused() {
 }
 
 #[test]
+fn a_mixture_of_another_length_than_the_classes_is_refused() {
+    let solo = Solo::new();
+    let init = ["init", "--members", "1", "--method", "spsa", "--shards", "dirichlet:1", "--force"];
+    let ended = run(&[&init[..], &["--model", "softmax", "--out", &solo.run]].concat());
+    assert_eq!(ended.code, 0, "{ended:#?}");
+    solo.edit("mixture = [", "mixture = [0.0, ");
+    check(&run(&solo.args(&[])), 1, &["mixture has 11 shares", "10 classes", "changed by hand"]);
+}
+
+#[test]
 #[ignore = "longer: takes a few seconds"]
 fn a_nodes_own_numbers_are_checked() {
     let solo = Solo::new();

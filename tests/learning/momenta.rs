@@ -120,3 +120,28 @@ fn a_node_that_returns_derives_the_same_weights_by_itself() {
     let weights = network.protocol(2).weights(Round(159)).unwrap().weights;
     assert!(weights[6] < 0.9 && weights[2] > 0.9, "{weights:?}");
 }
+
+#[test]
+#[ignore = "longer: takes a few seconds"]
+fn without_audits_the_subspace_method_withstands_a_steady_push_by_its_momenta() {
+    let flags = "--method subspace --nodes 7 --shards iid --rounds 200 --seed 11 --faulty 2:push";
+    let words = Vec::from_iter(flags.split(' ').map(String::from));
+    let mut plan = LocalPlan::from_flags(&words, simulated::id, &[]).unwrap();
+    let with = outcome(&plan).score;
+    plan.prepared.manifest.subspace.parameters = 0;
+    let without = outcome(&plan).score;
+    assert!(with > without + 0.05, "{with} {without}");
+}
+
+#[test]
+#[ignore = "longer: takes a few seconds"]
+fn a_member_that_comes_late_counts_from_its_first_round() {
+    let plan = plan("--nodes 7 --family complete --rounds 240 --seed 1");
+    let network = finished(&plan, |network| {
+        network.plan(Time::from_millis(5), Action::Crash { node: 6, lost_tail: 0 });
+        network.plan(Time::from_millis(1000), Action::Start(6));
+    });
+    let counted = network.protocol(0).counted_steps().unwrap();
+    assert!((20..200).contains(&counted[6]), "{counted:?}");
+    assert_eq!(left_out(&network), [0; 7]);
+}

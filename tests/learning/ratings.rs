@@ -21,7 +21,7 @@ const SEVEN: &str = "--nodes 7 --shards iid --rounds 200";
 /// A plan without momenta.
 pub(super) fn with_ratings(flags: &str) -> LocalPlan {
     let mut plan = plan(flags);
-    plan.prepared.manifest.spsa.as_mut().unwrap().parameters = 0;
+    plan.prepared.manifest.subspace.parameters = 0;
     plan
 }
 

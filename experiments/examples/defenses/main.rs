@@ -75,7 +75,7 @@ impl Defense {
                 overrides.parts.later_judges = false;
             }
             Defense::WithRatings => overrides.parts.ratings = true,
-            Defense::Ratings => manifest.spsa.as_mut().expect("the run has SPSA").parameters = 0,
+            Defense::Ratings => manifest.subspace.parameters = 0,
             Defense::Clipping | Defense::None => {
                 overrides.rule = Some(Arc::new(Mean));
                 overrides.is_unclipped = self == Defense::None;

@@ -19,6 +19,7 @@ GRIDS: dict[str, list[float]] = {
     "ballast": [0.2, 0.6],
     "last_word.py": [0.5, 2],
     "bursts.py": [1, 2],
+    "raids.py": [3, 5, 8],
     "brake.py": [0.3, 0.6],
 }
 

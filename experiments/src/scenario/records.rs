@@ -13,7 +13,7 @@ use rumormill::model::direction::usual_slots;
 use rumormill::model::objective::{Scratch, Split};
 use rumormill::model::params::State;
 use rumormill::protocol::{Config, EdgeRate, Event, GradientClock, Protocol};
-use rumormill::run::manifest::{DataMode, Manifest, MethodKind, Spsa, Subspace};
+use rumormill::run::manifest::{DataMode, Manifest, MethodKind, Subspace};
 use rumormill::sparse::adamw::usual_rate;
 use rumormill::sparse::settings::Sparse;
 use rumormill::spsa::size;
@@ -73,6 +73,7 @@ fn prepare(plan: &Plan, seed: u64) -> Result<(Manifest, State), Usage> {
             selection: run.selection(),
             audit_permille: run.audit_permille,
             window: run.window,
+            parameters: base.layout().dim() as u64,
             ..Subspace::default()
         },
         ..Manifest::template()
@@ -94,8 +95,7 @@ fn prepare(plan: &Plan, seed: u64) -> Result<(Manifest, State), Usage> {
     manifest = run.paced(manifest, &task.model, base.layout().dim());
     if run.method == MethodKind::Spsa {
         let row_s = plan.scenario.compute.pass_ms / 1000.0 / f64::from(task.batch.div_ceil(4));
-        let settings = size::settings(&manifest, Some(row_s), None);
-        manifest.spsa = Some(Spsa { parameters: base.layout().dim() as u64, ..settings });
+        manifest.spsa = Some(size::settings(&manifest, Some(row_s), None));
     }
     manifest.check().map_err(|error| wrong(error.to_string()))?;
     let gradient = run.gradient().for_node(0);

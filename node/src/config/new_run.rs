@@ -15,7 +15,7 @@ use rumormill::model::objective::{ModelSpec, Objective};
 use rumormill::model::params::State;
 use rumormill::run::continuation::Continuation;
 use rumormill::run::manifest::{
-    DataMode, Founders, LocalSteps, Manifest, MethodKind, SLOTS_MAX, Spsa, Subspace,
+    DataMode, Founders, LocalSteps, Manifest, MethodKind, SLOTS_MAX, Subspace,
     usual_rounds_per_height,
 };
 use rumormill::spsa::size;
@@ -333,6 +333,7 @@ impl RunArgs {
                 selection,
                 window: self.window,
                 audit_permille,
+                parameters: base.layout().dim() as u64,
                 ..template.subspace
             },
             ..template
@@ -408,7 +409,8 @@ impl Prepared {
         self.manifest.subspace.scales.clear();
         let fixed = self.manifest.spsa.filter(|spsa| spsa.fixed).map(|spsa| spsa.probes);
         let settings = size::settings(&self.manifest, size::modelled_row_s(&*objective), fixed);
-        self.manifest.spsa = Some(Spsa { parameters: base.layout().dim() as u64, ..settings });
+        self.manifest.spsa = Some(settings);
+        self.manifest.subspace.parameters = base.layout().dim() as u64;
         self.task = TrainingTask::new(objective, &self.dataset, base);
         self.manifest.base_hash = self.task.hash_of(&self.task.base);
         self.search_learning_rate()

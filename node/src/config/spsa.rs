@@ -57,8 +57,7 @@ impl RunArgs {
             // The node's own models compute with 32 bits.
             false => self.probe_width.unwrap_or_default(),
         };
-        let parameters = run.task.base.layout().dim() as u64;
-        run.manifest.spsa = Some(Spsa { width, parameters, ..settings });
+        run.manifest.spsa = Some(Spsa { width, ..settings });
         Ok(())
     }
 

@@ -68,6 +68,7 @@ pub fn new_run(loss: Box<dyn Loss>, founders: Founders, rounds: u64) -> Result<P
             redundancy: Rule::Nna.usual_redundancy(),
             selection: Rule::Nna,
             step_auto: true,
+            parameters: objective.dim as u64,
             ..template.subspace
         },
         ..template
@@ -91,8 +92,7 @@ fn calibrate(run: &mut Prepared, objective: &LossObjective) -> Result<()> {
             "the probes find no slope in the loss, so the run will learn little or nothing"
         );
     }
-    let parameters = run.task.base.layout().dim() as u64;
-    run.manifest.spsa = Some(Spsa { width: width.unwrap_or_default(), parameters, ..settings });
+    run.manifest.spsa = Some(Spsa { width: width.unwrap_or_default(), ..settings });
     run.search_learning_rate()
 }
 

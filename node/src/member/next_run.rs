@@ -9,7 +9,7 @@ use rumormill::consensus::voters::EARLY_VOTERS;
 use rumormill::model::objective::ModelSpec;
 use rumormill::run::continuation::Continuation;
 use rumormill::run::failure::Baseline;
-use rumormill::run::manifest::{Admission, Founders, Manifest, Spsa};
+use rumormill::run::manifest::{Admission, Founders, Manifest};
 use rumormill::sparse::settings::{ENDLESS_STEPS, Sparse};
 
 use crate::config::node_settings::NodeSettings;
@@ -65,10 +65,9 @@ impl Sequel<'_> {
         } else {
             rounds.saturating_mul(per_round).min(ENDLESS_STEPS)
         };
-        let next = Manifest {
+        let mut next = Manifest {
             rounds,
             sparse: run.sparse.clone().map(|sparse| Sparse { steps, ..sparse }),
-            spsa: run.spsa.map(|spsa| Spsa { parameters: state.layout().dim() as u64, ..spsa }),
             validation_rows: if keeps_end { run.validation_rows } else { 0 },
             time_limit_ms: if keeps_end { run.time_limit_ms } else { 0 },
             // The new run may be too short for the trials' score.
@@ -90,6 +89,10 @@ impl Sequel<'_> {
             step_24: step.min(u32::MAX.into()) as u32,
             ..run.clone()
         };
+        if run.sparse.is_none() && !run.is_black_box() {
+            // Runs of earlier releases lack this number.
+            next.subspace.parameters = state.layout().dim() as u64;
+        }
         let has_rewards =
             matches!(&prepared.spec, ModelSpec::Language(spec) if spec.reward.is_some());
         Ok(next.with_newest_rules(!has_rewards))

@@ -5,6 +5,7 @@
 
 mod black_box;
 mod check;
+mod momenta;
 mod sparse;
 mod spsa;
 mod subspace;
@@ -15,7 +16,8 @@ pub use black_box::{
 };
 pub use check::ManifestError;
 pub(crate) use check::require;
-pub use spsa::{Parts, Spsa, Width};
+pub use momenta::Parts;
+pub use spsa::{Spsa, Width};
 pub use subspace::{
     HEIGHT_LEN_MAX, LOCAL_STEPS_MAX, LocalSteps, Overrides, PROBES, SEGMENT_LEN_MAX, SLOTS_MAX,
     Subspace,

@@ -1,10 +1,9 @@
 //! The settings of SPSA. Its slots, its aggregation rule and its audits have those of [`Subspace`](super::Subspace).
 
 use serde::{Deserialize, Serialize};
-use smart_default::SmartDefault;
 
 use super::check::{check_ranges, require};
-use super::{Manifest, ManifestError, MethodKind, is_default};
+use super::{Manifest, ManifestError, MethodKind};
 use crate::aggregation::Rule;
 use crate::base::float::pow2_f64;
 
@@ -21,10 +20,6 @@ pub struct Spsa {
     /// The width of probes.
     #[serde(default)]
     pub width: Width,
-    /// The number of the model's parameters, and so the length of a member's [momentum](crate::spsa::monna).
-    /// With zero, members rate each other instead.
-    #[serde(default, skip_serializing_if = "is_default")]
-    pub parameters: u64,
 }
 
 /// The width ε of probes, as a binary logarithm.
@@ -61,55 +56,12 @@ impl Default for Width {
     }
 }
 
-/// The most members whose momenta a run keeps. Their distances take time by the square of this number.
-const MEMBERS_MAX: usize = 64;
-
-/// The most members times parameters. Their momenta then take 8 MiB, also in a checkpoint.
-const NUMBERS_MAX: u64 = 1 << 22;
-
-/// Whether a run can keep the momenta of this number of members.
-fn momenta_fit(members: usize, parameters: u64) -> bool {
-    members <= MEMBERS_MAX && (1..=NUMBERS_MAX / members.max(1) as u64).contains(&parameters)
-}
-
-/// The parts of SPSA's defense that act. Only an experiment changes them, to show what each one gains.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, SmartDefault)]
-#[expect(clippy::struct_excessive_bools, reason = "each part is switched on its own")]
-pub struct Parts {
-    /// The comparison within rounds.
-    #[default(true)]
-    pub cosines: bool,
-    /// The weights of the bound.
-    #[default(true)]
-    pub bound: bool,
-    /// The others' earlier records as judges.
-    #[default(true)]
-    pub earlier_judges: bool,
-    /// Their later records as judges.
-    #[default(true)]
-    pub later_judges: bool,
-    /// [Ratings](crate::spsa::rating), although the run has momenta.
-    pub ratings: bool,
-}
-
 impl Manifest {
     /// Whether the run has SPSA with its default defense. That has [momenta](crate::spsa::monna) where they fit, and
     /// [ratings](crate::spsa::rating) elsewhere.
     pub fn has_spsa_defense(&self) -> bool {
         let is_monna = matches!(self.subspace.selection, Rule::Nna | Rule::Nnm);
         self.spsa.is_some() && is_monna && self.subspace.overrides.rule.is_none()
-    }
-
-    /// Whether the run begins with momenta.
-    pub fn has_momenta(&self) -> bool {
-        self.momentum_len(0).is_some()
-    }
-
-    /// The length of each member's momentum in a height with this number of members. `None` if it has no momenta.
-    pub fn momentum_len(&self, members: usize) -> Option<usize> {
-        let parameters = self.spsa?.parameters;
-        let fits = momenta_fit(members.max(self.founders.count()), parameters);
-        (fits && self.has_spsa_defense() && self.ruleset().momenta).then_some(parameters as usize)
     }
 
     /// Whether the run waits, within bounds, for members that are slow or far away.
@@ -153,16 +105,5 @@ impl Manifest {
             ("spsa.probes", spsa.probes.into(), 1, self.subspace.slots_per_round.into()),
             ("spsa.rows", spsa.rows.into(), 1, self.batch.into()),
         ])
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn only_runs_whose_momenta_are_small_enough_keep_them() {
-        assert!(momenta_fit(7, 599_186) && momenta_fit(64, 65_536));
-        assert!(!momenta_fit(7, 599_187) && !momenta_fit(65, 10) && !momenta_fit(4, 0));
     }
 }

@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 use smart_default::SmartDefault;
 
 use super::check::{ROWS_MAX, check_ranges, require};
-use super::{DataMode, Manifest, ManifestError, MethodKind, Parts};
+use super::{DataMode, Manifest, ManifestError, MethodKind, Parts, is_default};
 use crate::aggregation::{Aggregator, Cosines, Opposition, Rule};
 use crate::consensus::roster::ROSTER_LEN_MAX;
 use crate::data::shard::Shards;
@@ -90,6 +90,10 @@ pub struct Subspace {
     pub beta_permille: u32,
     /// Number of other members' assignments that a node repeats per thousand of its own. Zero turns audits off.
     pub audit_permille: u16,
+    /// The number of the model's parameters, and so the length of a member's [momentum](crate::spsa::monna).
+    /// With zero, the run keeps no momenta.
+    #[serde(skip_serializing_if = "is_default")]
+    pub parameters: u64,
 }
 
 /// Changes of the aggregation, for experiments. No file and no message has them, so they are no
@@ -103,7 +107,7 @@ pub struct Overrides {
     pub is_unclipped: bool,
     /// Whether no member is left out, to show what a defense without mistakes would reach.
     pub trusts_all: bool,
-    /// The parts of SPSA's defense that act.
+    /// The parts of MoNNA that act.
     pub parts: Parts,
 }
 

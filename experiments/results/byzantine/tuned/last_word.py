@@ -1,4 +1,4 @@
-"""Sends the honest mean, and pulls against all progress in the last two heights, whose weights are settled."""
+"""Sends the honest mean, and pulls against all progress in the last two heights, when a verdict comes too late."""
 
 from collections.abc import Callable
 from pathlib import Path

@@ -466,7 +466,7 @@ fn reputation(
     let weightless = weightless(records.state, records.settings);
     let counts = |index: usize| weightless.binary_search(&Origin(index as u16)).is_err();
     for (_, update) in updates.iter().filter(|(_, update)| !update.trust.is_empty()) {
-        if manifest.has_momenta() {
+        if manifest.has_cosines() {
             Cosines::remember(&mut reputation, &update.trust);
         } else if manifest.has_spsa_defense() {
             let faulty = manifest.faulty_of(records.settings.roster_len);

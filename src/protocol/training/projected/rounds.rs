@@ -39,7 +39,7 @@ pub(super) struct Rounds {
     pub(super) closed: u64,
     slot_orders: BTreeMap<u64, Arc<SlotOrder>>,
     /// Decoded rounds that later rounds still look at.
-    values: BTreeMap<u64, RoundRecords>,
+    pub(super) values: BTreeMap<u64, RoundRecords>,
     /// What each closed round adds to the model.
     pub(super) applied: BTreeMap<u64, Arc<RoundUpdate>>,
     /// The coefficients of each round in the caller's model. With momentum, they grow while later rounds close.

@@ -1,17 +1,22 @@
 //! Connects [`crate::spsa::monna`] to the records of a decided height, and to its outcome.
 
+use std::collections::BTreeMap;
+
 use super::ProjectedTraining;
 use super::rating::{self, rejected_so_far};
 use super::records::Records;
 use crate::aggregation::Cosines;
 use crate::aggregation::quorum::Duty;
-use crate::base::id::{Origin, Round};
+use crate::base::id::{Origin, Round, Slot};
 use crate::protocol::Test;
 use crate::protocol::agreed::HeightSettings;
 use crate::protocol::deciding::Deciding;
 use crate::protocol::run::Run;
 use crate::run::manifest::Manifest;
 use crate::spsa::monna::{HeightRecords, Weighing};
+
+/// A member's values of a round, with their slots.
+type Record = (Origin, Vec<(Slot, f32)>);
 
 /// What the defense has found before it looks at a round.
 #[derive(Default)]
@@ -46,7 +51,7 @@ impl Standing {
 /// It therefore waits for the newest model when the cosines begin to doubt it.
 pub(super) fn staleness_of(manifest: &Manifest, settings: &HeightSettings, member: Origin) -> u64 {
     let is_doubted =
-        manifest.has_momenta() && Cosines::doubts(&settings.subspace().reputation, member);
+        manifest.has_cosines() && Cosines::doubts(&settings.subspace().reputation, member);
     if is_doubted { 1 } else { manifest.subspace.staleness.into() }
 }
 
@@ -62,9 +67,8 @@ impl ProjectedTraining {
         let mut sent = HeightRecords::new(manifest.basis(), parameters, whole);
         if faulty > 0 {
             for round in run.rules.rounds_of(height) {
-                let values = self.probed_values(run, deciding, round, |_| true)?;
-                for origin in values.senders() {
-                    sent.add(Round(round), origin, values.clipped(manifest, origin));
+                for (origin, values) in self.clipped_records(run, deciding, round)? {
+                    sent.add(Round(round), origin, values);
                 }
             }
         }
@@ -82,6 +86,28 @@ impl ProjectedTraining {
         Some(weighing)
     }
 
+    /// The values that each member has sent in a round, in typical magnitudes and clipped as in an update.
+    fn clipped_records(&self, run: &Run, deciding: &Deciding, round: u64) -> Option<Vec<Record>> {
+        let manifest = &run.rules.manifest;
+        if manifest.spsa.is_some() {
+            let values = self.probed_values(run, deciding, round, |_| true)?;
+            return Some(
+                values.senders().map(|origin| (origin, values.clipped(manifest, origin))).collect(),
+            );
+        }
+        let decoded = self.rounds.values.get(&round)?;
+        let clip = manifest.rule().clip().unwrap_or(f64::INFINITY);
+        let unit = decoded.typical().max(f64::MIN_POSITIVE);
+        let mut records = BTreeMap::<Origin, Vec<_>>::new();
+        for (slot, values) in (0..).map(Slot).zip(&decoded.values().slots) {
+            for (origin, value) in values {
+                let clipped = (value / unit).clamp(-clip, clip) as f32;
+                records.entry(*origin).or_default().push((slot, clipped));
+            }
+        }
+        Some(Vec::from_iter(records))
+    }
+
     /// The members that have values in a round, and none of its `weights`. Each has the first test that it has failed.
     pub(super) fn left_out(
         &self,
@@ -96,11 +122,11 @@ impl ProjectedTraining {
         let has_momenta = manifest.momentum_len(records.settings.roster_len).is_some();
         let test = |origin: Origin| match standing.rejected.contains(&origin) {
             _ if records.settings.subspace().is_suspected(origin) => Test::Audits,
-            _ if !manifest.has_spsa_defense() => Test::Rule,
             true if has_momenta => Test::Judges,
             true => Test::Ratings,
             false if standing.weights.get(origin.index()) == Some(&0.0) => Test::Bound,
-            false => Test::Cosines,
+            false if manifest.has_spsa_defense() => Test::Cosines,
+            false => Test::Rule,
         };
         let senders = records.parts(within).map(|(origin, _)| origin);
         let weightless = senders.filter(|origin| {

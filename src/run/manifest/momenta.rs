@@ -1,0 +1,78 @@
+//! Which runs keep a momentum for each member ([`crate::spsa::monna`]).
+
+use smart_default::SmartDefault;
+
+use super::{Manifest, MethodKind};
+use crate::aggregation::Rule;
+
+/// The most members whose momenta a run keeps. Their distances take time by the square of this number.
+const MEMBERS_MAX: usize = 64;
+
+/// The most members times parameters. Their momenta then take 8 MiB, also in a checkpoint.
+const NUMBERS_MAX: u64 = 1 << 22;
+
+/// Whether a run can keep the momenta of this number of members.
+fn momenta_fit(members: usize, parameters: u64) -> bool {
+    members <= MEMBERS_MAX && (1..=NUMBERS_MAX / members.max(1) as u64).contains(&parameters)
+}
+
+/// The parts of MoNNA that act. Only an experiment changes them, to show what each one gains.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, SmartDefault)]
+#[expect(clippy::struct_excessive_bools, reason = "each part is switched on its own")]
+pub struct Parts {
+    /// The comparison within rounds.
+    #[default(true)]
+    pub cosines: bool,
+    /// The weights of the bound.
+    #[default(true)]
+    pub bound: bool,
+    /// The others' earlier records as judges.
+    #[default(true)]
+    pub earlier_judges: bool,
+    /// Their later records as judges.
+    #[default(true)]
+    pub later_judges: bool,
+    /// [Ratings](crate::spsa::rating), although the run has momenta.
+    pub ratings: bool,
+}
+
+impl Manifest {
+    /// Whether the run begins with momenta.
+    pub fn has_momenta(&self) -> bool {
+        self.momentum_len(0).is_some()
+    }
+
+    /// Whether the run has SPSA and momenta, and so compares members by [their cosines](crate::aggregation::Cosines).
+    pub fn has_cosines(&self) -> bool {
+        self.has_spsa_defense() && self.has_momenta()
+    }
+
+    /// The length of each member's momentum in a height with this number of members. `None` if it has no momenta.
+    pub fn momentum_len(&self, members: usize) -> Option<usize> {
+        let parameters = self.subspace.parameters;
+        let fits = momenta_fit(members.max(self.founders.count()), parameters);
+        let wants_them = self.has_spsa_defense() || self.has_unaudited_subspace();
+        (fits && wants_them && self.ruleset().momenta).then_some(parameters as usize)
+    }
+
+    /// Whether the run has the subspace method with MoNNA, and no audits that would find a patient liar.
+    fn has_unaudited_subspace(&self) -> bool {
+        let settings = &self.subspace;
+        self.method == MethodKind::Subspace
+            && !self.is_black_box()
+            && matches!(settings.selection, Rule::Nna | Rule::Nnm)
+            && settings.overrides.rule.is_none()
+            && settings.audit_permille == 0
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_runs_whose_momenta_are_small_enough_keep_them() {
+        assert!(momenta_fit(7, 599_186) && momenta_fit(64, 65_536));
+        assert!(!momenta_fit(7, 599_187) && !momenta_fit(65, 10) && !momenta_fit(4, 0));
+    }
+}
