@@ -16,7 +16,7 @@
 
 use super::sums::Window;
 use super::trust::AVERAGING_CLIP;
-use super::{Aggregator, Choice, Limits, Momenta, Reputation, upper_median};
+use super::{Aggregator, Choice, Limits, Momenta, Reputation, upper_median, weighted_sum};
 use crate::base::id::Origin;
 
 /// The standard deviation of the cosine of two unrelated minibatches' gradients. More slots do not lower it.
@@ -80,14 +80,7 @@ impl Aggregator for Cosines {
     /// gives all slots the same noise, and the update is normalized anyway.
     #[inline]
     fn combine(&self, values: &[(Origin, f64)], weights: &[f64], limits: Limits) -> Option<f64> {
-        let mut sum = 0.0;
-        let mut members = 0.0_f64;
-        for &(origin, value) in values {
-            let weight = weights[origin.index()];
-            sum += weight * value.clamp(-limits.clip, limits.clip);
-            members += f64::from(u8::from(weight > 0.0));
-        }
-        (members > 0.0).then(|| sum / members * members.sqrt())
+        weighted_sum(values, weights, limits).map(|(sum, members)| sum / members * members.sqrt())
     }
 
     fn choose(&self, momenta: &Momenta<'_>, faulty: usize) -> Choice {

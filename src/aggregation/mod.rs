@@ -232,6 +232,19 @@ fn sorted(values: &[(Origin, f64)], weights: &[f64]) -> Vec<f64> {
     sorted
 }
 
+/// The weighted sum of a slot's clipped values, and the number of those that have weight. `None` if there is none.
+#[inline]
+fn weighted_sum(values: &[(Origin, f64)], weights: &[f64], limits: Limits) -> Option<(f64, f64)> {
+    let mut sum = 0.0;
+    let mut members = 0.0;
+    for &(origin, value) in values {
+        let weight = weights[origin.index()];
+        sum += weight * value.clamp(-limits.clip, limits.clip);
+        members += f64::from(u8::from(weight > 0.0));
+    }
+    (members > 0.0).then_some((sum, members))
+}
+
 /// The median; of an even number of values, the higher middle one. `None` without values.
 fn upper_median(values: impl Iterator<Item = f64>) -> Option<f64> {
     let mut values: Vec<f64> = values.collect();

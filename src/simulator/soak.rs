@@ -388,7 +388,6 @@ fn with_spsa(mut manifest: Manifest, rng: &mut KeyedRng) -> Manifest {
         rows: 1 + rng.index(32),
         fixed: rng.index(3) == 0,
         width: Default::default(),
-        // A quarter of the runs has ratings instead of momenta.
     });
     manifest
 }

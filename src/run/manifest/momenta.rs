@@ -62,6 +62,7 @@ impl Manifest {
             && !self.is_black_box()
             && matches!(settings.selection, Rule::Nna | Rule::Nnm)
             && settings.overrides.rule.is_none()
+            && settings.window > 1
             && settings.audit_permille == 0
     }
 }

@@ -6,7 +6,8 @@
 //! ```
 //!
 //! A member loses weight as its spread grows beyond the `(n − f)`-th smallest. That limits the sum of all that
-//! it adds to the model beyond its neighbors, before any verdict.
+//! it adds to the model beyond its neighbors, before any verdict. Many liars can add up small pushes, so the
+//! same test applies to its spread plus its alignment with `f − 1` others.
 
 use std::ops::RangeInclusive;
 
@@ -39,11 +40,40 @@ pub(super) fn cuts(momenta: &[Momentum], faulty: usize) -> Vec<f32> {
         }
         dot(&offset, &offset) / noise
     };
-    let spreads = Vec::from_iter(momenta.iter().enumerate().map(spread));
-    let mut sorted = spreads.clone();
+    let alone = Vec::from_iter(momenta.iter().enumerate().map(spread));
+    let alignments = alignments(momenta, &distances, faulty - 1);
+    let together = Vec::from_iter(alone.iter().zip(alignments).map(|(spread, more)| spread + more));
+    let both = cuts_by(&alone, faulty).into_iter().zip(cuts_by(&together, faulty));
+    both.map(|(alone, together)| alone.max(together)).collect()
+}
+
+/// The cuts of the `faulty` members with the largest `spreads`.
+fn cuts_by(spreads: &[f64], faulty: usize) -> Vec<f32> {
+    let mut sorted = spreads.to_vec();
     sorted.sort_by(f64::total_cmp);
-    let usual = sorted[momenta.len() - faulty - 1];
+    let usual = sorted[spreads.len() - faulty - 1];
     spreads.iter().map(|spread| cut_at(spread / usual, SLACK)).collect()
+}
+
+/// How far each momentum leaves the mean of all in the same direction as its likeliest `accomplices`, in units of noise.
+fn alignments(momenta: &[Momentum], distances: &[Vec<f64>], accomplices: usize) -> Vec<f64> {
+    let count = momenta.len() as f64;
+    let means = Vec::from_iter(distances.iter().map(|row| row.iter().sum::<f64>() / count));
+    let mean = means.iter().sum::<f64>() / count;
+    let noise_of_mean = momenta.iter().map(|momentum| momentum.noise).sum::<f64>() / count / count;
+    let noise = |member: usize| momenta[member].noise + noise_of_mean;
+    let alignment = |member: usize| {
+        // The product of two differences from the mean follows from the distances.
+        let product = |other: usize| {
+            let product = (means[member] + means[other] - mean - distances[member][other]) / 2.0;
+            product / (noise(member) * noise(other)).sqrt()
+        };
+        let others = (0..momenta.len()).filter(|other| *other != member);
+        let mut products = Vec::from_iter(others.map(product));
+        products.sort_by(|a, b| b.total_cmp(a));
+        products[..accomplices].iter().sum::<f64>().max(0.0)
+    };
+    (0..momenta.len()).map(alignment).collect()
 }
 
 /// The squared distances between all momenta.

@@ -51,6 +51,11 @@ impl HeightRecords {
         self.basis.add_directions(round, &values, &mut sum.vector);
     }
 
+    /// The number of members that have sent any value other than zero.
+    pub fn senders(&self) -> usize {
+        self.contributions().len()
+    }
+
     /// The members that have sent any value other than zero, in the roster's order.
     pub(super) fn contributions(&self) -> Vec<&Contribution> {
         self.members.values().filter(|member| member.energy > 0.0).collect()

@@ -93,27 +93,35 @@ impl Momenta {
         parts: Parts,
     ) -> Weighing {
         let sent = records.contributions();
-        // Members that are away cannot outvote anybody.
-        let faulty = faulty.min(sent.len().saturating_sub(1) / 2);
         let mut next = self.clone();
-        if faulty == 0 {
-            let weights = vec![1.0; origins];
-            return Weighing { weights, rejected: Vec::new(), momenta: Arc::new(next) };
-        }
         next.deviations.resize(origins, Deviation::default());
         next.cuts.resize(origins, Cuts::default());
-        let mean = mean(&sent);
-        let steps = Vec::from_iter(sent.iter().map(|records| next.step(records, &mean)));
-        let mut common = scaled(DECAY, &self.common.unpack(mean.len()));
-        next.judge(&sent, &steps, &common, faulty, parts);
-        next.bound(&sent, steps, faulty, parts);
-        add(&mut common, median(sent.iter().map(|records| records.size())), &mean);
-        next.common = Packed::new(&common);
-
+        if faulty == 0 {
+            // A run that tolerates no liar has nobody to judge them.
+            for records in &sent {
+                next.cuts[records.origin.index()] = Cuts::default();
+            }
+        }
+        // Members that are away cannot outvote anybody.
+        let faulty = faulty.min(sent.len().saturating_sub(1) / 2);
+        if faulty > 0 {
+            next.add(&sent, faulty, parts);
+        }
         let weights = next.cuts.iter().map(|cuts| 1.0 - cuts.bound.max(cuts.judges)).collect();
         let origins = (0..origins as u16).map(Origin);
         let rejected = origins.filter(|origin| next.cuts[origin.index()].judges == 1.0).collect();
         Weighing { weights, rejected, momenta: Arc::new(next) }
+    }
+
+    /// Adds the records of a height. Fewer than half of their members are `faulty`, and at least one.
+    fn add(&mut self, sent: &[&Contribution], faulty: usize, parts: Parts) {
+        let mean = mean(sent);
+        let steps = Vec::from_iter(sent.iter().map(|records| self.step(records, &mean)));
+        let mut common = scaled(DECAY, &self.common.unpack(mean.len()));
+        self.judge(sent, &steps, &common, faulty, parts);
+        self.bound(sent, steps, faulty, parts);
+        add(&mut common, median(sent.iter().map(|records| records.size())), &mean);
+        self.common = Packed::new(&common);
     }
 
     /// What a member's records add to its deviation. The `mean` ones have the size 1.

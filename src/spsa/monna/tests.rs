@@ -95,6 +95,23 @@ fn the_bound_limits_a_push_whatever_its_strength_and_also_while_honest_members_a
 }
 
 #[test]
+fn small_pushes_lose_weight_only_if_many_members_push_the_same_way() {
+    // Each momentum has noise along an axis of its own. The last 13 also have a push along one of `ways` others.
+    let cuts = |ways: usize| {
+        let momentum = |member: usize| {
+            let mut vector = vec![0.0; 53];
+            vector[member] = if member < 27 { 1.0 } else { 0.9 };
+            vector[40 + member % ways] = if member < 27 { 0.0 } else { 0.5 };
+            Momentum { vector, noise: 1.0 }
+        };
+        bound::cuts(&Vec::from_iter((0..40).map(momentum)), 13)
+    };
+    assert_eq!(cuts(13), [0.0; 40]);
+    let together = cuts(1);
+    assert!(together[..27] == [0.0; 27] && together[27] > 0.5, "{together:?}");
+}
+
+#[test]
 fn each_panel_finds_members_that_oppose_the_others_and_names_only_them() {
     let none = Parts { earlier_judges: false, later_judges: false, ..Parts::default() };
     let members = with_liars([HONEST; 5], Member { gradient: -0.3, ..HONEST });
@@ -113,7 +130,10 @@ fn a_pause_gives_a_liar_no_weight_back() {
     for origin in (0..5).map(Origin) {
         sent.add(Round(0), origin, vec![(Slot(0), 1.0)]);
     }
-    assert_eq!(momenta.weigh(&sent, 7, 2, Parts::default()).weights[5..], [0.0; 2]);
+    // The run may tolerate fewer liars while they are away.
+    for faulty in 0..=2 {
+        assert_eq!(momenta.weigh(&sent, 7, faulty, Parts::default()).weights[5..], [0.0; 2]);
+    }
 }
 
 #[test]
@@ -142,7 +162,7 @@ fn a_new_member_inherits_nothing_of_its_place() {
 fn momenta_have_the_same_bits_on_every_machine() {
     let members = with_liars([HONEST; 5], Member { push: 1.0, ..HONEST });
     let bytes = codec::encode(&weighings(&members, 3, Parts::default())[2].momenta);
-    assert_eq!(&blake3::hash(&bytes).to_hex()[..16], "1e8f5fcd62552665");
+    assert_eq!(&blake3::hash(&bytes).to_hex()[..16], "484cc09ac2c6b377");
 }
 
 proptest! {

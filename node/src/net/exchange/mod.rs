@@ -69,7 +69,7 @@ pub(super) struct LinkLimits {
 pub(super) struct Behaviour {
     local: PeerId,
     limits: LinkLimits,
-    /// Whether this node tests the addresses of its peers. Its other dials then come from its listening port.
+    /// Whether this node tests the addresses of its peers. Its other dials to a linked peer then come from its listening port.
     calls_back: bool,
     /// Connections that are not established yet.
     starting: BTreeMap<ConnectionId, Starting>,

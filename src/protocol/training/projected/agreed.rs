@@ -5,7 +5,7 @@ use std::sync::Arc;
 use super::records::{Records, weightless};
 use super::references::{self, Heard};
 use super::verdicts::{self, Audited};
-use super::{rating, spsa};
+use super::{rating, spsa, weighing};
 use crate::aggregation::{Cosines, Opposition, Reputation};
 use crate::base::id::{Height, Origin};
 use crate::consensus::ledger::{Ledger, SegmentLimits};
@@ -238,7 +238,11 @@ pub(super) fn conclude(
         heights_max = heights_max.min(left.saturating_add(settings.height + 1));
     }
     let mut report = median_report(state, manifest, &reports);
-    if weighing.is_none() && rating::follows_new_verdict(state, settings) {
+    let may_overshoot = match weighing {
+        Some(_) => weighing::follows_large_cut(state, settings),
+        None => rating::follows_new_verdict(state, settings),
+    };
+    if may_overshoot {
         report.loss = f32::NAN;
     }
     let Watched { mut stopping, guard, rollback, learning_rate_max } = state.watch_loss(

@@ -25,7 +25,7 @@ use crate::spsa::update::PageChange;
 pub(super) const BALLOT_START: usize = 1 + RoundSize::LEN;
 
 /// A verdict changes the model notably if it rejects one in this number of members.
-const NOTABLE_PART: usize = 8;
+pub(super) const NOTABLE_PART: usize = 8;
 
 /// What this node rates, and what it has found.
 pub(super) struct Rating {

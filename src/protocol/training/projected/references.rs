@@ -92,14 +92,18 @@ pub(super) fn attendance(
         is_here.then(|| has_measured(origin))
     };
     let mut attendance = records.state.attendance_now(manifest, trains, |_, _| false);
+    let credits = records.state.credits(manifest);
     // Only rounds with trust have compared all who have sent.
     let judged = || updates.iter().enumerate().filter(|(_, (_, own))| !own.trust.is_empty());
     for (origin, attended) in (0..).map(Origin).zip(&mut attendance.members) {
         let sent = judged().filter(|(within, _)| records.has_values(*within, origin));
         let weights = sent.filter_map(|(_, (_, update))| update.weights.get(origin.index()));
         let weights = Vec::from_iter(weights.copied());
-        // People are told of a finding in a member's first height. One or two records fail by chance.
-        let is_too_early = attended.judged == 0 && 2 * weights.len() < rounds().len();
+        // People are told of a finding in a member's first height. But one or two records fail by chance.
+        let left_out = credits.get(origin.index()).map_or(0, |credit| credit.left_out);
+        let is_too_early = attended.judged == 0
+            && weights.iter().all(|weight| *weight == 0.0)
+            && 2 * (left_out + weights.len() as u64) < manifest.rounds_per_height.into();
         if is_too_early && manifest.awaits_members() {
             continue;
         }

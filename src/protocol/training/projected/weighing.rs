@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use super::ProjectedTraining;
-use super::rating::{self, rejected_so_far};
+use super::rating::{self, NOTABLE_PART, rejected_so_far};
 use super::records::Records;
 use crate::aggregation::Cosines;
 use crate::aggregation::quorum::Duty;
@@ -12,6 +12,7 @@ use crate::protocol::Test;
 use crate::protocol::agreed::HeightSettings;
 use crate::protocol::deciding::Deciding;
 use crate::protocol::run::Run;
+use crate::protocol::run_state::RunState;
 use crate::run::manifest::Manifest;
 use crate::spsa::monna::{HeightRecords, Weighing};
 
@@ -55,6 +56,21 @@ pub(super) fn staleness_of(manifest: &Manifest, settings: &HeightSettings, membe
     if is_doubted { 1 } else { manifest.subspace.staleness.into() }
 }
 
+/// Whether the loss that is reported in a height may only show the effect of new weights.
+///
+/// They also apply to the rounds that were closed before they were known. The models of two heights overshoot by
+/// that, until later records correct it. A rollback would only lose them.
+pub(super) fn follows_large_cut(state: &RunState, settings: &HeightSettings) -> bool {
+    let cut = |back: u64| {
+        let outcome = settings.height.checked_sub(back).and_then(|height| state.outcome(height));
+        let weights = outcome.map_or(&[][..], |outcome| &outcome.subspace().weights);
+        weights.iter().map(|weight| 1.0 - weight).sum::<f32>()
+    };
+    let notable = settings.active.len().max(1) as f32 / NOTABLE_PART as f32;
+    // A report has the loss of the model two heights back, and weights count one height later.
+    [3, 4].into_iter().any(|back| cut(back) - cut(back + 1) >= notable)
+}
+
 impl ProjectedTraining {
     /// Weighs the members after the height that was decided just now, if it has momenta.
     pub(super) fn weigh(&self, run: &Run, deciding: &Deciding) -> Option<Weighing> {
@@ -62,16 +78,18 @@ impl ProjectedTraining {
         let settings = deciding.settings(height)?;
         let manifest = &run.rules.manifest;
         let parameters = manifest.momentum_len(settings.roster_len)?;
-        let faulty = settings.subspace().duty.as_ref().map_or(0, Duty::faulty);
         let whole = settings.subspace().assignment_len * manifest.rounds_per_height as usize;
         let mut sent = HeightRecords::new(manifest.basis(), parameters, whole);
-        if faulty > 0 {
+        if manifest.faulty_of(settings.roster_len) > 0 {
             for round in run.rules.rounds_of(height) {
                 for (origin, values) in self.clipped_records(run, deciding, round)? {
                     sent.add(Round(round), origin, values);
                 }
             }
         }
+        // A liar can go off duty, and still send.
+        let on_duty = settings.subspace().duty.as_ref().map_or(0, Duty::faulty);
+        let faulty = on_duty.max(manifest.faulty_of(sent.senders()));
         let before = deciding.state().last().and_then(|last| last.subspace().momenta.clone());
         let parts = manifest.subspace.overrides.parts;
         let mut weighing =
