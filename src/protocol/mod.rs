@@ -96,6 +96,8 @@ pub struct Protocol {
     certified_verdict: Option<agreed::Conclusion>,
     results: Results,
     times: Times,
+    /// What this node had measured before it began anew at a checkpoint.
+    earlier_work: Stats,
 }
 
 /// A resting node exchanges at most as often as with rounds of this many seconds. A guess.
@@ -129,8 +131,16 @@ impl Protocol {
             certified_verdict: None,
             results: Results::default(),
             times: Times::default(),
+            earlier_work: Stats::default(),
             run,
         })
+    }
+
+    /// Goes on counting this node's work from the `earlier` protocol, which a checkpoint has replaced.
+    pub fn count_work_of(&mut self, earlier: &Protocol) {
+        let Stats { slots, failed, forward, backward, dropped, audit_passes, .. } = earlier.stats();
+        self.earlier_work =
+            Stats { slots, failed, forward, backward, dropped, audit_passes, ..Stats::default() };
     }
 
     /// Tells the seconds since 1970 at `now`. The protocol's own time stands still while the machine sleeps, but tickets expire.
@@ -428,6 +438,7 @@ impl Protocol {
             &self.deciding.stats,
             self.blobs.stats(),
             self.training.0.view().stats,
+            &self.earlier_work,
         ];
         parts.into_iter().fold(Stats { idle, running, ..Stats::default() }, |sum, part| sum + *part)
     }

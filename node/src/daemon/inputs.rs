@@ -274,6 +274,7 @@ impl Daemon {
         // The rounds that are left out say nothing about the speed.
         self.reports.speed = Default::default();
         self.sync.restart_log(&mut self.disk, certified, entry);
+        protocol.count_work_of(&self.protocol);
         self.protocol = protocol;
         self.compute.trainer.replace(state);
         self.revoke().unwrap_or_else(|error| warn!("{error:#}"));

@@ -73,6 +73,8 @@ pub(crate) struct StateSync {
     pub(crate) fetch: Option<Fetch>,
     /// Number of downloads since the node's start.
     pub(super) fetches: u32,
+    /// The slots that this node had filled when the last one began.
+    pub(super) slots_at_fetch: u64,
     /// Whether it has closed connections to make way for the run's result. It does so only once.
     pub(crate) has_cleared_line: bool,
     /// The run that this node follows, and the download of its base model.
@@ -112,6 +114,7 @@ impl StateSync {
             layout,
             fetch: None,
             fetches: 0,
+            slots_at_fetch: 0,
             has_cleared_line: false,
             following: None,
             next: None,

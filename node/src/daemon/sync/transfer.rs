@@ -43,7 +43,9 @@ impl StateSync {
         };
         ask(self.fetch.insert(fetch.helped_by(others)), network);
         self.fetches += 1;
-        if self.fetches == FETCHES_USUAL_MAX + 1 && protocol.stats().slots == 0 {
+        let slots = protocol.stats().slots;
+        let has_measured = std::mem::replace(&mut self.slots_at_fetch, slots) < slots;
+        if self.fetches == FETCHES_USUAL_MAX + 1 && !has_measured {
             warn!(
                 "the run goes on faster than this node can fetch its models; this line may be too slow for it. \
                  A lower --gradient-rate on the other nodes slows the run down"
