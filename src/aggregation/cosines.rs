@@ -11,9 +11,11 @@
 //! ```
 //!
 //! This finds a plain lie in its first round. A member is also left out while the long mean of its scores
-//! is far below the usual one. That finds liars that stay just above zero, and keeps plain ones out near
-//! the optimum, where honest members hardly agree.
+//! is far below the usual one. That finds liars that stay just above zero. Near the optimum, honest members
+//! hardly agree, and a plain liar would return. So [the weighted sum of its scores](super::opposition) must not
+//! be too low either.
 
+use super::opposition::{Opposition, TOTAL_MIN};
 use super::sums::Window;
 use super::trust::AVERAGING_CLIP;
 use super::{Aggregator, Choice, Limits, Momenta, Reputation, upper_median, weighted_sum};
@@ -44,27 +46,29 @@ pub struct Cosines;
 impl Cosines {
     /// Whether a member's long mean has begun to fall behind, so that it has time to mend its records.
     pub fn doubts(means: &[Option<f64>], member: Origin) -> bool {
-        let usual = upper_median(means.iter().filter_map(known)).unwrap_or(0.0);
-        let mean = means.get(member.index()).and_then(known);
+        let usual = upper_median(means.iter().flatten().copied()).unwrap_or(0.0);
+        let mean = means.get(member.index()).copied().flatten();
         mean.is_some_and(|mean| mean < usual - LONG_MARGIN / 2.0)
     }
 
-    /// Adds the scores of a certified round to the members' long means. That of a member
+    /// Adds the scores of a certified round to the members' weighted sums and long means. The mean of a member
     /// that comes late begins at the usual one.
-    pub fn remember(reputation: &mut Reputation, scores: &[f64]) {
-        let usual = upper_median(reputation.totals().iter().filter_map(known)).unwrap_or(0.0);
+    pub fn remember(reputation: &mut Reputation, scores: &[f64], faulty: usize) {
+        Opposition::remember(reputation, scores, faulty);
+        let means = reputation.long_means();
+        let usual = upper_median(means.iter().flatten().copied()).unwrap_or(0.0);
         // A score is exactly zero if its member is away.
-        let means = reputation.totals_mut(scores.len()).zip(scores);
-        for (mean, score) in means.filter(|(_, score)| **score != 0.0) {
-            let before = if *mean == 0.0 { usual } else { *mean };
-            *mean = DECAY * before + (1.0 - DECAY) * score;
+        for (member, score) in scores.iter().enumerate().filter(|(_, score)| **score != 0.0) {
+            let before = means[member].unwrap_or(usual);
+            reputation.set_long_mean(member, DECAY * before + (1.0 - DECAY) * score);
         }
     }
-}
 
-/// A member's long mean, unless it has had no score yet.
-fn known(mean: &Option<f64>) -> Option<f64> {
-    mean.filter(|mean| *mean != 0.0)
+    /// The long means by which members are weighed. One whose weighted sum is too low gets the lowest possible.
+    pub fn means(reputation: &Reputation) -> Vec<Option<f64>> {
+        let both = reputation.long_means().into_iter().zip(reputation.totals());
+        both.map(|(mean, total)| if total < Some(TOTAL_MIN) { Some(-1.0) } else { mean }).collect()
+    }
 }
 
 impl Aggregator for Cosines {
@@ -144,7 +148,7 @@ pub(super) fn long_opposed(
     totals: &[Option<f64>],
     least: fn(f64) -> f64,
 ) -> Vec<usize> {
-    let total = |member: &usize| Some((totals.get(*member).and_then(known)?, *member));
+    let total = |member: &usize| Some((totals.get(*member).copied()??, *member));
     let mut opposed = Vec::from_iter(members.iter().filter_map(total));
     let least = least(upper_median(opposed.iter().map(|(total, _)| *total)).unwrap_or(0.0));
     opposed.retain(|(total, _)| *total < least);
@@ -177,19 +181,34 @@ mod tests {
     fn a_member_that_comes_late_is_neither_doubted_nor_left_out_for_that() {
         let mut reputation = Reputation::default();
         let is_out = |reputation: &Reputation| {
-            let means = reputation.totals();
+            let means = Cosines::means(reputation);
             let opposed = long_opposed(&[0, 1, 2, 3], &means, least_long_mean);
             Cosines::doubts(&means, Origin(3)) || opposed == [3]
         };
         for scores in [[0.4, 0.4, 0.4, 0.0], [0.4; 4]] {
             for _ in 0..50 {
-                Cosines::remember(&mut reputation, &scores);
+                Cosines::remember(&mut reputation, &scores, 1);
                 assert!(!is_out(&reputation), "{reputation:?}");
             }
         }
         for _ in 0..20 {
-            Cosines::remember(&mut reputation, &[0.4, 0.4, 0.4, -0.1]);
+            Cosines::remember(&mut reputation, &[0.4, 0.4, 0.4, -0.1], 1);
         }
         assert!(is_out(&reputation));
+    }
+
+    #[test]
+    fn a_plain_liar_stays_out_when_the_others_no_longer_agree() {
+        let mut reputation = Reputation::default();
+        for (rounds, agreement) in [(4, 0.5), (150, 0.01)] {
+            for _ in 0..rounds {
+                Cosines::remember(
+                    &mut reputation,
+                    &[agreement, agreement, agreement, -agreement],
+                    1,
+                );
+            }
+        }
+        assert_eq!(long_opposed(&[0, 1, 2, 3], &Cosines::means(&reputation), least_long_mean), [3]);
     }
 }

@@ -1,4 +1,4 @@
-//! The [cosines](super::cosines) of a run that has [ratings](crate::spsa::rating) instead of momenta.
+//! Weighted sums of the [cosines](super::cosines). A run with [ratings](crate::spsa::rating) has only these, and no long means.
 //!
 //! Members with unlike rows agree only early in a run, and later a liar looks like one of them. So
 //! [the sum of its scores](Reputation::totals) is kept, each weighted by how much there was to
@@ -10,7 +10,7 @@ use super::{Aggregator, Choice, Limits, Momenta, Reputation, upper_median};
 use crate::base::id::Origin;
 
 /// The lowest sum of weighted scores with which a member counts: four rounds against an agreement of 0.1.
-const TOTAL_MIN: f64 = -0.04;
+pub(super) const TOTAL_MIN: f64 = -0.04;
 
 /// Sums stay within these limits, so that they soon follow a member that stops lying, or begins to.
 const TOTAL_FLOOR: f64 = -0.3;

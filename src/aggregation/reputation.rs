@@ -26,6 +26,7 @@ const KNOWN: f64 = 0.25;
 #[derive(Clone, Debug, Default, PartialEq, Encode, Decode)]
 pub struct Reputation {
     /// Σ λ^(T−t) ρ_t trust_i,t and Σ λ^(T−t) ρ_t² over the rounds in which an origin met others, by roster position.
+    /// SPSA has [`Reputation::totals`] in the first place, and one more than a long mean in the second.
     sums: Vec<(f64, f64)>,
 }
 
@@ -73,6 +74,16 @@ impl Reputation {
     pub(super) fn totals_mut(&mut self, origins: usize) -> impl Iterator<Item = &mut f64> {
         self.sums.resize(origins.max(self.sums.len()), (0.0, 0.0));
         self.sums.iter_mut().map(|(agreed, _)| agreed)
+    }
+
+    /// The long mean of each origin's [cosines](super::Cosines). `None` for one that has had no score yet.
+    pub(super) fn long_means(&self) -> Vec<Option<f64>> {
+        self.sums.iter().map(|&(_, raised)| (raised > 0.0).then_some(raised - 1.0)).collect()
+    }
+
+    /// Sets the long mean of an origin that has a total. It is from −1 to 1.
+    pub(super) fn set_long_mean(&mut self, position: usize, mean: f64) {
+        self.sums[position].1 = (mean + 1.0).max(f64::MIN_POSITIVE);
     }
 
     /// Whether this can be the reputation of up to `roster_len` members. All sums must be finite.

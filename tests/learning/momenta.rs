@@ -12,6 +12,7 @@ use rumormill_simulator::network::Action;
 
 use super::ratings::{left_out, with_ratings};
 use super::spsa::{finished, plan};
+use crate::support::Home;
 
 const SEVEN: &str = "--nodes 7 --family ring --rounds 200 --seed 1";
 
@@ -144,4 +145,15 @@ fn a_member_that_comes_late_counts_from_its_first_round() {
     let counted = network.protocol(0).counted_steps().unwrap();
     assert!((20..200).contains(&counted[6]), "{counted:?}");
     assert_eq!(left_out(&network), [0; 7]);
+}
+
+#[test]
+#[ignore = "longer: takes a few seconds"]
+fn flipped_signs_stay_out_although_a_linear_model_soon_has_little_to_learn() {
+    let home = Home::new();
+    home.run("example", 0);
+    let data = home.path("mine.csv");
+    let flags = format!("{SEVEN} --shards iid --model softmax --data {}", data.display());
+    let rounds = left_out(&finished(&plan(&format!("{flags} --faulty 2:sign-flip")), |_| ()));
+    assert!(rounds[5..].iter().all(|rounds| *rounds > 160), "{rounds:?}");
 }

@@ -192,7 +192,7 @@ impl Manifest {
     /// The aggregation rule.
     pub fn rule(&self) -> &dyn Aggregator {
         if self.has_spsa_defense() {
-            return if self.has_momenta() { &Cosines } else { &Opposition };
+            return if self.has_cosines() { &Cosines } else { &Opposition };
         }
         match &self.subspace.overrides.rule {
             Some(own) => &**own,

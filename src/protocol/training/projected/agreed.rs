@@ -176,6 +176,7 @@ impl MethodRules for ProjectedRules {
             },
             watch: before.map(|own| own.watch.clone()).unwrap_or_default(),
             reputation: match before {
+                Some(before) if manifest.has_cosines() => Cosines::means(&before.reputation),
                 Some(before) if manifest.has_spsa_defense() => before.reputation.totals(),
                 Some(before) => before.reputation.values(),
                 None => Vec::new(),
@@ -470,10 +471,10 @@ fn reputation(
     let weightless = weightless(records.state, records.settings);
     let counts = |index: usize| weightless.binary_search(&Origin(index as u16)).is_err();
     for (_, update) in updates.iter().filter(|(_, update)| !update.trust.is_empty()) {
+        let faulty = manifest.faulty_of(records.settings.roster_len);
         if manifest.has_cosines() {
-            Cosines::remember(&mut reputation, &update.trust);
+            Cosines::remember(&mut reputation, &update.trust, faulty);
         } else if manifest.has_spsa_defense() {
-            let faulty = manifest.faulty_of(records.settings.roster_len);
             Opposition::remember(&mut reputation, &update.trust, faulty);
         } else {
             reputation.add(&update.trust, counts);
