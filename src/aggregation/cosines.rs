@@ -15,7 +15,7 @@
 //! hardly agree, and a plain liar would return. So [the weighted sum of its scores](super::opposition) must not
 //! be too low either.
 
-use super::opposition::{Opposition, TOTAL_MIN};
+use super::opposition::Opposition;
 use super::sums::Window;
 use super::trust::AVERAGING_CLIP;
 use super::{Aggregator, Choice, Limits, Momenta, Reputation, upper_median, weighted_sum};
@@ -39,6 +39,10 @@ const LONG_MARGIN: f64 = MARGIN / 2.0;
 
 /// A member needs this part of the usual long mean. A distant member has about half.
 const AGREEMENT_MIN: f64 = 0.3;
+
+/// The lowest weighted sum with which a member counts. It only has to keep plain liars out, so it is lower than
+/// [`Opposition`]'s own, which honest members with tiny shards sometimes fall below.
+const TOTAL_MIN: f64 = -0.1;
 
 /// Leaves out the members that most others oppose, and averages the rest.
 pub struct Cosines;

@@ -10,7 +10,7 @@ use super::{Aggregator, Choice, Limits, Momenta, Reputation, upper_median};
 use crate::base::id::Origin;
 
 /// The lowest sum of weighted scores with which a member counts: four rounds against an agreement of 0.1.
-pub(super) const TOTAL_MIN: f64 = -0.04;
+const TOTAL_MIN: f64 = -0.04;
 
 /// Sums stay within these limits, so that they soon follow a member that stops lying, or begins to.
 const TOTAL_FLOOR: f64 = -0.3;
