@@ -47,7 +47,7 @@ def main() -> None:
     parser.add_argument("program", type=os.path.abspath, help="the path of rumormill")
     parser.add_argument("cases", nargs="+", choices=CASES)
     parser.add_argument("--attacks", nargs="+", default=ATTACKS.split())
-    parser.add_argument("--seed", type=int, default=101, help="the first of the three seeds")
+    parser.add_argument("--seed", type=int, default=401, help="the first of the three seeds")
     parser.add_argument("--repeated", type=int, default=4, help="the number of attacks that get three seeds")
     args, flags = parser.parse_known_args()
     for case in args.cases:

@@ -35,7 +35,7 @@ def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__, epilog="Other flags go to `rumormill study`.")
     parser.add_argument("program", type=os.path.abspath, help="the path of rumormill")
     parser.add_argument("case", choices=CASES)
-    parser.add_argument("--seed", type=int, default=101, help="the first of the three new seeds")
+    parser.add_argument("--seed", type=int, default=401, help="the first of the three new seeds")
     args, flags = parser.parse_known_args()
     with tempfile.TemporaryDirectory() as folder:
         families = [[variant(Path(folder), attack, factor) for factor in grid] for attack, grid in GRIDS.items()]
