@@ -299,6 +299,7 @@ fn local_steps(title: &str, objective: Arc<dyn Objective>, population: usize) {
         path,
         probes: None,
         spsa_rows: None,
+        row_holders: None,
     };
     let (state, own) = (base.clone(), Arc::clone(&objective));
     let task = Task { objective, rows: None, population, base, threads: 1 };

@@ -260,6 +260,7 @@ mod tests {
             path: None,
             probes: None,
             spsa_rows: None,
+            row_holders: None,
         };
         let mut asked = Vec::new();
         let mut tell = |value_attack: &mut ValueAttack| {

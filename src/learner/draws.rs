@@ -1,4 +1,5 @@
-//! The rows on which a member of SPSA measures, if the run has [balanced draws](crate::data::balance).
+//! The rows on which a member of SPSA measures, if the run has [balanced draws](crate::data::balance) or
+//! [parts of rows](crate::spsa::row_parts).
 //!
 //! Classes are drawn equally often, and the logits are adjusted for that. A regression draws its few
 //! large targets apart from the others, and weighs both parts by their rows. So each record has its
@@ -8,12 +9,13 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use super::Learner;
-use crate::base::id::NodeId;
+use crate::base::id::{NodeId, Round};
 use crate::base::sample::KeyedRng;
 use crate::data::balance::{self, Balance};
 use crate::model::objective::{Goals, Objective};
 use crate::run::manifest::Manifest;
-use crate::subspace::job::SimulatedMember;
+use crate::spsa::row_parts::Part;
+use crate::subspace::job::{Assignment, SimulatedMember};
 
 /// Large targets get one in this number of a minibatch's rows.
 const LARGE_PART: usize = 4;
@@ -130,6 +132,29 @@ impl Balancing {
 }
 
 impl Learner {
+    /// The rows of a member, if those of an assignment are dealt.
+    pub(super) fn part(&self, assignment: &Assignment, member: &NodeId) -> Option<Part> {
+        Some(Part::new(member, assignment.row_holders.as_deref()?, self.population))
+    }
+
+    /// Draws a member's minibatch of a round out of its `part` of these `rows`, or of all.
+    pub(super) fn draw_from_part(
+        &self,
+        part: &Part,
+        member: &NodeId,
+        round: Round,
+        rows: Option<&[u32]>,
+    ) -> Vec<u32> {
+        let keys: [&[u8]; 2] = [&member.0, &round.0.to_le_bytes()];
+        let mut rng = KeyedRng::new("rumormill v25 minibatch of a part", &self.basis.draws, &keys);
+        let count = rows.map_or(self.population, <[u32]>::len);
+        let mut any = || {
+            let index = rng.index(count as u32);
+            rows.map_or(index, |rows| rows[index as usize])
+        };
+        (0..self.batch).map(|_| part.pick(count, &mut any)).collect()
+    }
+
     /// The balanced draws of this member, or of one that it simulates. A Byzantine member may use
     /// another objective. `None` if all rows are drawn equally often.
     pub(super) fn balanced_draws(
@@ -151,10 +176,21 @@ impl Learner {
 }
 
 impl Draws {
-    /// Draws a minibatch of about `count` rows.
-    pub(super) fn minibatch(&self, mut rng: KeyedRng, count: usize) -> Vec<Stratum> {
+    /// Draws a minibatch of about `count` rows, out of a member's `part` if it has one.
+    pub(super) fn minibatch(
+        &self,
+        mut rng: KeyedRng,
+        count: usize,
+        part: Option<&Part>,
+    ) -> Vec<Stratum> {
         let start = rng.unit_f64();
-        let mut one_of = |rows: &[u32]| rows[rng.index(rows.len() as u32) as usize];
+        let mut one_of = |rows: &[u32]| {
+            let mut any = || rows[rng.index(rows.len() as u32) as usize];
+            match part {
+                Some(part) => part.pick(rows.len(), any),
+                None => any(),
+            }
+        };
         match &self.groups {
             Groups::Classes(classes) => {
                 let row = |index: usize| {

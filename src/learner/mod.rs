@@ -86,6 +86,8 @@ pub struct Learner {
     scratch: Scratch,
     /// Number of rows in a minibatch.
     batch: usize,
+    /// Number of rows in [`Learner::train_loss`].
+    train_loss_rows: usize,
     /// The part of a round's steps that this member takes.
     share: f64,
     projecting: Projecting,
@@ -147,6 +149,11 @@ impl Learner {
             state: base,
             scratch: Scratch::default(),
             batch: manifest.batch as usize,
+            // Where each row is costly, as many as in a probe suffice.
+            train_loss_rows: match manifest.spsa {
+                Some(spsa) if spsa.row_parts || spsa.costly.is_some() => manifest.batch.div_ceil(4),
+                _ => manifest.batch,
+            } as usize,
             share: manifest.schema.as_ref().map_or(1.0, |schema| schema.share(population)),
             sparse: member.map(|member| BuiltIn::new(member, orthogonalizer)),
         };
@@ -166,11 +173,14 @@ impl Learner {
         self.objective.quality(&self.state, split, &mut self.scratch)
     }
 
-    /// The model's quality on the held-out rows, or on those that are done when `hurry` is set.
-    pub fn final_quality(&mut self, hurry: Option<Arc<AtomicBool>>) -> Evaluation {
+    /// The model's quality on the held-out rows, or on those that are done when `hurry` is set. A model may take only
+    /// one in `stride` rows.
+    pub fn final_quality(&mut self, hurry: Option<Arc<AtomicBool>>, stride: usize) -> Evaluation {
         self.scratch.hurry = hurry;
+        self.scratch.stride = Some(stride);
         let quality = self.quality(Split::Test);
         self.scratch.hurry = None;
+        self.scratch.stride = None;
         quality
     }
 
@@ -183,7 +193,7 @@ impl Learner {
     pub fn train_loss(&mut self) -> f64 {
         let rows = self.rows.clone();
         let population = rows.as_ref().map_or(self.population, |rows| rows.len());
-        let count = self.batch.clamp(1, population);
+        let count = self.train_loss_rows.clamp(1, population);
         let some = (0..count).map(|index| index * population / count);
         let batch: Vec<u32> =
             some.map(|index| rows.as_ref().map_or(index as u32, |rows| rows[index])).collect();

@@ -130,7 +130,10 @@ impl Learner {
         if let Some(path) = assignment.path.filter(|_| assignment.gradient == Gradient::Backprop) {
             return self.along_path(assignment, path, node, rows, objective);
         }
-        let batch = self.draw(node, assignment.round, rows, 1);
+        let batch = match self.part(assignment, node) {
+            Some(part) => self.draw_from_part(&part, node, assignment.round, rows),
+            None => self.draw(node, assignment.round, rows, 1),
+        };
         let rows = assignment.rows.rows(&batch);
         let factor =
             if assignment.rows == Gradient::Probe { self.projecting.probe_factor } else { 1 };
@@ -192,12 +195,13 @@ impl Learner {
         let parts: [&[u8]; 2] = [&node.0, &round.0.to_le_bytes()];
         let rng = KeyedRng::new("rumormill v25 balanced minibatch", &self.basis.draws, &parts);
         let count = spsa_rows.map_or(self.batch, |rows| self.batch.min(rows as usize));
+        let part = self.part(assignment, node);
         let Learner { basis, state, scratch, threads, .. } = self;
         let along = Directions { basis, round, slots };
         let on = &*draws.objective;
         let width = self.projecting.width;
         let mut sums = vec![0.0; slots.len()];
-        for Stratum { rows, weight } in draws.minibatch(rng, count) {
+        for Stratum { rows, weight } in draws.minibatch(rng, count, part.as_ref()) {
             let grads = match gradient {
                 Gradient::Probe => {
                     probe::measure(on, state, along, width, &rows, *threads, scratch)
@@ -309,6 +313,7 @@ mod tests {
             path: None,
             probes: None,
             spsa_rows: None,
+            row_holders: None,
         }
     }
 

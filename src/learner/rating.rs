@@ -51,7 +51,10 @@ impl Learner {
     fn rated_rows(&mut self, job: &RatingJob) -> Option<(Arc<dyn Objective>, Vec<Stratum>)> {
         let mut rng = KeyedRng::from_seed("rumormill v24 rating rows", job.secret, 0);
         if let Some(draws) = self.balanced_draws(None, None) {
-            return Some((Arc::clone(&draws.objective), draws.minibatch(rng, job.rows as usize)));
+            return Some((
+                Arc::clone(&draws.objective),
+                draws.minibatch(rng, job.rows as usize, None),
+            ));
         }
         let draw = |_| match &self.rows {
             Some(own) => own[rng.index(own.len() as u32) as usize],

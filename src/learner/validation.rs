@@ -45,7 +45,11 @@ impl Validation {
         while all.len() < count {
             all.insert(rng.index(population as u32));
         }
-        let watched = if manifest.guard { WATCHED_MIN.max(2 * manifest.batch as usize) } else { 0 };
+        let watched = match manifest.costly() {
+            _ if !manifest.guard => 0,
+            Some(costly) => costly.watched_rows as usize,
+            None => WATCHED_MIN.max(2 * manifest.batch as usize),
+        };
         Validation {
             all: all.into_iter().collect(),
             rare: Vec::new(),

@@ -138,6 +138,11 @@ impl Guard {
         self.last.is_some_and(|last| last.resumes() + 1 == height)
     }
 
+    /// Whether a loss is higher than the first known one.
+    pub fn is_above_base(&self, loss: f32) -> bool {
+        self.base.is_some_and(|base| loss > base)
+    }
+
     /// The lowest loss so far.
     pub fn lowest(&self) -> Option<f32> {
         self.lowest

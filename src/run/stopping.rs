@@ -37,6 +37,9 @@ const ANNEALING: u64 = 8;
 /// A model is clearly better if its loss is this part below the best one so far.
 const ANNEALED: f32 = 0.01;
 
+/// The part of a costly run's last height that may be beyond its time limit. Members abstain there.
+const CUT_SHORT_MAX: f32 = 0.7;
+
 /// Heights between a model and the first schedule that knows its loss.
 const LAG: u64 = 3;
 
@@ -145,7 +148,8 @@ impl Losses {
     }
 
     fn are_flat(&self, manifest: &Manifest) -> bool {
-        let least = if manifest.has_noisy_losses() { PATIENCE_MAX } else { PATIENCE_MIN };
+        let is_noisy = manifest.has_noisy_losses() && !manifest.founders_deal_rows();
+        let least = if is_noisy { PATIENCE_MAX } else { PATIENCE_MIN };
         // The loss of SPSA is so noisy that one lucky model can look best for long.
         let share = if manifest.spsa.is_some() { 1 } else { 2 };
         let patience = (self.fallen.heights / share).clamp(least, longest(manifest, PATIENCE_MAX));
@@ -237,7 +241,9 @@ impl Stopping {
         });
         let by_time = manifest.time_limit_s().zip(self.pace_s).map(|(limit_s, pace_s)| {
             let left = (limit_s as f32 - self.elapsed_s) / (pace_s * f32::from(next_steps.max(1)));
-            (left as u64).saturating_add(height + 1)
+            // A costly run has few heights, so it also begins one that the limit will cut short.
+            let cut_short = if manifest.costly().is_some() { CUT_SHORT_MAX } else { 0.0 };
+            ((left + cut_short) as u64).saturating_add(height + 1)
         });
         self.heights = by_loss.into_iter().chain(by_time).fold(heights_max, u64::min).max(opened);
         self
@@ -296,7 +302,12 @@ impl Stopping {
     pub fn earlier_best(&self, manifest: &Manifest) -> Option<Validated> {
         let Losses { last, best, .. } = self.losses?;
         let margin = if last.heights <= best.heights + RECENT { RECENTLY_WORSE } else { WORSE };
-        let is_worse = last.loss > best.loss + margin * best.loss.abs();
+        // Founders that deal the rows validate on so few that an earlier model often leads by chance.
+        let chance = match manifest.founders_deal_rows() {
+            true => 1.0 / (manifest.validation_rows as f32).sqrt(),
+            false => 0.0,
+        };
+        let is_worse = last.loss > best.loss + (margin + chance) * best.loss.abs();
         (is_worse && best.heights + manifest.reach().end >= self.heights).then_some(best)
     }
 
@@ -380,7 +391,14 @@ mod tests {
     #[test]
     fn spsa_waits_for_a_lower_loss_as_long_as_it_has_learned() {
         let mut spsa = run(1);
-        spsa.spsa = Some(Spsa { probes: 96, rows: 1, fixed: false, width: Width::USUAL });
+        spsa.spsa = Some(Spsa {
+            probes: 96,
+            rows: 1,
+            fixed: false,
+            width: Width::USUAL,
+            row_parts: false,
+            costly: None,
+        });
         // The loss is flat from model 25 to 47.
         let loss = |at: f32| 0.99_f32.powf(at.min(25.0) + at.max(47.0) - 47.0);
         assert_eq!([run(1), spsa].map(|run| follow(run, loss, |_| 1.0).is_flat()), [true, false]);

@@ -22,7 +22,19 @@ pub enum GradientClock {
 /// The share of the time in which a node of [`MethodKind::Spsa`] measures. A Poisson clock needs idle time to be one.
 const POISSON_SHARE: f64 = 0.9;
 
+/// That share if the loss is costly. Each probe counts there, and records are long enough for shorter waits.
+const COSTLY_SHARE: f64 = 0.99;
+
 impl GradientClock {
+    /// This clock in a run whose loss is costly. A rate or a share that the user has set stays.
+    pub(crate) fn for_costly_loss(self) -> GradientClock {
+        if self == GradientClock::Share(POISSON_SHARE) {
+            GradientClock::Share(COSTLY_SHARE)
+        } else {
+            self
+        }
+    }
+
     /// The clock of a method, unless the user sets a rate.
     pub fn of(method: MethodKind) -> GradientClock {
         match method {

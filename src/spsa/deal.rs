@@ -139,7 +139,14 @@ mod tests {
 
     fn dealt(slots_per_round: u32, members: u16, probes: u16, fixed: bool) -> Vec<BTreeSet<Slot>> {
         let manifest = Manifest {
-            spsa: Some(Spsa { probes, rows: 1, fixed, width: Default::default() }),
+            spsa: Some(Spsa {
+                probes,
+                rows: 1,
+                fixed,
+                width: Default::default(),
+                row_parts: false,
+                costly: None,
+            }),
             ..Manifest::template_with(Subspace {
                 slots_per_round,
                 redundancy: 3,

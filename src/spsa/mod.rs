@@ -12,17 +12,21 @@
 //! | Where momenta do not fit, members check by new probes whose records have helped. | [`rating`] | |
 //!
 //! [`size`] fits the rounds to the members' speed and links, and [`keeping_up`] lets a member sit out
-//! that is too slow even so. `protocol/training/projected/spsa.rs`
+//! that is too slow even so. A [`costly`] loss gets short records, and a learning rate from its [`curvature`].
+//! With a linear head, members draw from [`row_parts`]. `protocol/training/projected/spsa.rs`
 //! connects these parts to gossip and consensus.
 
 pub mod aggregation;
 pub mod clock;
+pub mod costly;
+pub mod curvature;
 pub mod deal;
 pub mod keeping_up;
 pub mod lb8;
 pub mod monna;
 pub mod probe;
 pub mod rating;
+pub mod row_parts;
 pub mod size;
 pub mod update;
 pub mod width;

@@ -15,7 +15,7 @@ use crate::model::objective::Objective;
 use crate::run::manifest::{Manifest, Spsa};
 
 /// How long a member computes in a round, in seconds. Its other work then takes a few percent.
-const ROUND_S: f64 = 0.05;
+pub(super) const ROUND_S: f64 = 0.05;
 
 /// Links are full if frames queue for longer than this, in seconds.
 const QUEUE_S: f64 = 0.25;
@@ -58,6 +58,8 @@ pub fn settings(manifest: &Manifest, row_s: Option<f64>, fixed: Option<u16>) -> 
         rows: quarter.div_ceil(parts as u32),
         fixed: fixed.is_some(),
         width: manifest.probe_width(),
+        row_parts: false,
+        costly: None,
     }
 }
 
@@ -147,7 +149,7 @@ impl RoundPlan {
         members: usize,
         agreed: Option<RoundSize>,
     ) -> Option<RoundPlan> {
-        let Spsa { probes, rows, fixed, .. } = manifest.spsa?;
+        let Spsa { probes, rows, fixed, costly, .. } = manifest.spsa?;
         if fixed {
             let probes = usize::from(probes);
             let room = JOINED_HEIGHT_BYTES / manifest.rounds_per_height as usize;
@@ -159,7 +161,8 @@ impl RoundPlan {
         }
         let size = agreed.unwrap_or(RoundSize { probes, row_factor: 1 });
         let most = manifest.assignment_len(members).max(FREE_BYTES / members.max(1));
-        let probes = usize::from(size.probes).max(manifest.probes()).min(most);
+        let least = if costly.is_some() { probes.into() } else { manifest.probes() };
+        let probes = usize::from(size.probes).max(least).min(most);
         let rows = rows * u32::from(size.row_factor.clamp(1, ROW_FACTOR_MAX));
         Some(RoundPlan {
             table: Table::new(manifest, members, probes),

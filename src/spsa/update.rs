@@ -14,6 +14,7 @@ use std::sync::Arc;
 use crate::base::id::Round;
 use crate::model::direction::{Basis, PAGE_SLOTS};
 use crate::model::params::{COEFFICIENT_LOG2, Update, coefficient};
+use crate::run::manifest::Manifest;
 
 /// No value counts for more than this many robust deviations of its round.
 pub(crate) const CLIP: f64 = 3.0;
@@ -26,8 +27,14 @@ const EFFECTIVE_RANK: f64 = 200.0;
 /// An update from few slots is mostly noise, which raises the loss wherever it is curved. The form
 /// is that of MeZO's descent rate (Malladi et al. 2023, theorem 1). Runs with costly probes go
 /// without it: they are so short that a slower start loses more than the noise does.
-pub(crate) fn damping(slots: usize) -> f64 {
-    slots as f64 / (slots as f64 + EFFECTIVE_RANK)
+///
+/// A loss is curved in at most as many directions as it has parameters. Released runs do not know that number.
+pub(crate) fn damping(manifest: &Manifest, slots: usize) -> f64 {
+    let rank = match manifest.subspace.parameters {
+        0 => EFFECTIVE_RANK,
+        parameters => EFFECTIVE_RANK.min(parameters as f64),
+    };
+    slots as f64 / (slots as f64 + rank)
 }
 
 /// What a closed round adds to the model, and how its origins were weighted.

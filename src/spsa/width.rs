@@ -4,6 +4,7 @@
 //! of 16 bits round it away, and so does a loss that moves in steps, such as an error rate. So the
 //! creator of a run widens the probes until they agree with those of twice their width.
 
+use super::lb8;
 use super::probe::{self, Directions};
 use crate::base::id::{NodeId, Round, Slot};
 use crate::base::sample::minibatch;
@@ -18,8 +19,7 @@ const AGREEMENT_ENOUGH: f64 = 0.97;
 /// Below this cosine at all widths, probes measure mostly noise.
 const AGREEMENT_MIN: f64 = 0.4;
 
-/// Each width is tried in this number of minibatches, with this number of directions each.
-const MINIBATCHES: u64 = 4;
+/// The directions of each minibatch on which a width is tried.
 const SLOTS: u32 = 8;
 
 /// The widest probes that are tried.
@@ -39,6 +39,8 @@ pub struct Trials<'a> {
     pub population: usize,
     /// The rows of a probe.
     pub rows: u32,
+    /// The number of minibatches on which a width is tried.
+    pub minibatches: u64,
 }
 
 impl Trials<'_> {
@@ -67,11 +69,18 @@ impl Trials<'_> {
         self.grads(width, &mut Scratch::default()).iter().any(|grad| grad.is_normal())
     }
 
+    /// The exponent of the scale that suits the bytes of probes with this width.
+    pub fn scale_exponent(&self, width: Width) -> i32 {
+        let few = Trials { slots: self.slots.min(SLOTS / 2), ..*self };
+        let mut grads = few.grads(width, &mut Scratch::default());
+        lb8::scale_exponent(&mut grads).unwrap_or(0).clamp(-60, 60)
+    }
+
     fn grads(&self, width: Width, scratch: &mut Scratch) -> Vec<f64> {
         let slots = Vec::from_iter((0..SLOTS.min(self.slots)).map(Slot));
         let mut rows = vec![0; self.rows as usize];
         let mut grads = Vec::new();
-        for round in (0..MINIBATCHES).map(Round) {
+        for round in (0..self.minibatches).map(Round) {
             minibatch(&self.basis.draws, &NodeId([0; 32]), round, self.population, &mut rows);
             let along = Directions { basis: &self.basis, round, slots: &slots };
             grads.extend(probe::two_sided(
@@ -162,6 +171,7 @@ mod tests {
             slots: 64,
             population: 1,
             rows: 1,
+            minibatches: 4,
         }
         .width()
     }

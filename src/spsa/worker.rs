@@ -42,6 +42,7 @@ pub(crate) struct Prober {
 
 impl Prober {
     pub(crate) fn new(settings: Spsa, clock: GradientClock, poisson: PoissonClock) -> Prober {
+        let clock = if settings.costly.is_some() { clock.for_costly_loss() } else { clock };
         let ticks = Ticks::new(clock, poisson);
         Prober {
             settings,

@@ -184,7 +184,7 @@ impl<'a> RangeTest<'a> {
             },
             has_local_steps: manifest.has_local_steps(),
             spsa_width: manifest.spsa.map(|spsa| spsa.width),
-            damping: plan.map_or(1.0, |plan| damping(plan.table.directions())),
+            damping: plan.map_or(1.0, |plan| damping(manifest, plan.table.directions())),
             sizes: has_sizes.then(SecondMoment::default),
             scratch: Scratch::default(),
         }

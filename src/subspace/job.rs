@@ -28,6 +28,8 @@ pub struct Assignment {
     pub probes: Option<Probes>,
     /// With SPSA, the number of the minibatch's rows that are used, instead of the part in `rows`.
     pub spsa_rows: Option<u32>,
+    /// The members among which the rows are dealt, if the owner draws only from [its part](crate::spsa::row_parts).
+    pub row_holders: Option<Arc<[NodeId]>>,
 }
 
 /// Steps that a member takes alone, each on a minibatch of its own.
@@ -54,6 +56,7 @@ impl Assignment {
             path: None,
             probes: None,
             spsa_rows: None,
+            row_holders: None,
         }
     }
 

@@ -9,7 +9,7 @@ use super::learning_rate::Lengths;
 use super::pace::Pace;
 use crate::aggregation::Reputation;
 use crate::aggregation::quorum::Duty;
-use crate::base::id::Origin;
+use crate::base::id::{NodeId, Origin};
 use crate::run::manifest::Manifest;
 use crate::run::stopping::Schedule;
 use crate::spsa::monna::Momenta;
@@ -40,6 +40,8 @@ pub struct SubspaceSettings {
     pub twins: Option<TwinSchedule>,
     /// The probes of its rounds, with SPSA.
     pub spsa: Option<RoundPlan>,
+    /// The members among which the rows are dealt, if each draws only from [its part](crate::spsa::row_parts).
+    pub row_holders: Option<Arc<[NodeId]>>,
 }
 
 impl SubspaceSettings {

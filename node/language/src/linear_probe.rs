@@ -258,7 +258,7 @@ impl Objective for LinearProbe {
     }
 
     fn quality(&self, state: &State, split: Split, scratch: &mut Scratch) -> Evaluation {
-        let pieces = self.frozen.model().pieces(split);
+        let pieces = self.frozen.model().pieces(split, scratch.stride);
         let order = parts(pieces.len(), scratch.hurry.clone());
         self.evaluate(state, split, order.map(|piece| &pieces[piece][..]))
     }

@@ -203,7 +203,7 @@ impl LanguageModel {
         assert!(self.core.spec.task == LanguageTask::Classify, "only a classifier has classes");
         self.with_passes(Source::new(state), &mut Scratch::default(), |passes| {
             let mut all = Vec::new();
-            for rows in progress::through("the texts", self.pieces(Split::Test).into_iter()) {
+            for rows in progress::through("the texts", self.pieces(Split::Test, None).into_iter()) {
                 for mut logits in passes.logits(passes.rows(Split::Test, &rows))? {
                     kernel::softmax(&mut logits, self.core.classes, 1.0, kernel::Reach::ALL);
                     all.extend(logits.chunks_exact(self.core.classes).map(<[f32]>::to_vec));
@@ -213,8 +213,8 @@ impl LanguageModel {
         })
     }
 
-    /// The rows of a split, in pieces for one pass.
-    pub(super) fn pieces(&self, split: Split) -> Vec<Vec<u32>> {
+    /// The rows of a split, in pieces for one pass. A `stride` takes only one in that number.
+    pub(super) fn pieces(&self, split: Split, stride: Option<usize>) -> Vec<Vec<u32>> {
         let most = if view::by_half(&self.core.device) {
             CPU_EVALUATION_TOKENS
         } else {
@@ -222,7 +222,9 @@ impl LanguageModel {
         };
         let (mut pieces, mut tokens) = (Vec::<Vec<u32>>::new(), 0);
         let sequences = &self.texts.split(split).sequences;
-        let stride = split.stride(sequences.len(), SAMPLE_ROWS);
+        // With a power of two, the rows of a sample are among those of most other strides.
+        let of_split = split.stride(sequences.len(), SAMPLE_ROWS).next_power_of_two();
+        let stride = stride.unwrap_or(of_split);
         for (sequence, row) in sequences.iter().zip(0..).step_by(stride) {
             tokens += sequence.len();
             match pieces.last_mut() {
@@ -270,7 +272,7 @@ impl LanguageModel {
         hurry: Option<Arc<AtomicBool>>,
     ) -> CandleResult<Evaluation> {
         let (mut total, mut count, mut confusion) = (Sum::default(), 0, Confusion::default());
-        let pieces = self.pieces(split);
+        let pieces = self.pieces(split, None);
         for rows in parts(pieces.len(), hurry).map(|piece| &pieces[piece]) {
             count += rows.len();
             for sum in passes.measure(split, rows, &mut confusion)? {

@@ -151,7 +151,7 @@ const TINY_STEPS: u16 = 20;
 const DEFENDED_TINY_STEPS: u16 = 10;
 
 /// With --seconds, time and validation loss end a run before this number of gradients.
-const ENDLESS: u64 = 1 << 32;
+pub(super) const ENDLESS: u64 = 1 << 32;
 
 /// With fewer validation rows, their loss is mostly chance.
 const VALIDATION_ROWS_MIN: usize = 16;

@@ -5,6 +5,7 @@ pub mod amount;
 mod black_box;
 pub mod busy;
 pub mod cost;
+mod costly;
 pub mod data_files;
 mod defaults;
 pub mod emulation;

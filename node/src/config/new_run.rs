@@ -64,6 +64,9 @@ impl RunArgs {
         if self.seconds.is_some_and(|seconds| !(seconds > 0.0 && seconds.is_finite())) {
             bail!("--seconds must be positive");
         }
+        if let Some(size) = self.step.size().filter(|size| *size >= 256.0) {
+            bail!("--step is {size}, must be below 256");
+        }
         for (flag, is_zero) in
             [("--rounds", self.rounds == Some(0)), ("--batch", self.batch == Some(0))]
         {
@@ -124,12 +127,14 @@ impl RunArgs {
             run.time_gradient(Gradient::Backprop)?;
         } else {
             if method == MethodKind::Spsa {
-                self.plan_spsa(&mut run)?;
+                self.plan_spsa(&mut run, nodes)?;
                 run.manifest.balance = spsa::balance(&run, founders_balance)?;
             }
-            self.calibrate(&mut run, &length, nodes, choice)?;
-            if run.manifest.spsa.is_some() && run.measuring_s < RETIMED_S {
-                run.time_gradient(Gradient::Probe)?;
+            if !run.calibrate_costly(self.step)? {
+                self.calibrate(&mut run, &length, nodes, choice)?;
+                if run.manifest.spsa.is_some() && run.measuring_s < RETIMED_S {
+                    run.time_gradient(Gradient::Probe)?;
+                }
             }
         }
         let gradient_s = round_s(&run.spec, run.measuring_s, nodes);
@@ -192,8 +197,7 @@ impl RunArgs {
             let exponent =
                 run.manifest.has_local_steps().then(|| range_test.scale_exponent(Round(0)));
             let step = match known_step.map_or(self.step, StepChoice::Size) {
-                StepChoice::Size(size) if size < 256.0 => size,
-                StepChoice::Size(size) => bail!("--step is {size}, must be below 256"),
+                StepChoice::Size(size) => size,
                 StepChoice::Auto if searches || self.inputs.reward.is_some() => range_test
                     .step_with(|trial| {
                         progress::report("the trials", trial as usize - 1, TRIALS as usize);
@@ -201,8 +205,8 @@ impl RunArgs {
                     }),
                 StepChoice::Auto => range_test.usual_step(),
             };
-            Ok((exponent, step))
-        })?;
+            (exponent, step)
+        });
         run.manifest.subspace.scale_exponent =
             exponent.unwrap_or(run.manifest.subspace.scale_exponent);
         // The guard does not go below the first learning rate, and the noise of such long steps would drown a smaller first layer.
@@ -212,8 +216,7 @@ impl RunArgs {
         } else {
             0
         };
-        let step = step / f64::from(1 << halvings);
-        run.manifest.step_24 = ((step * f64::from(1 << 24)).round() as u32).max(1);
+        run.manifest.set_first_learning_rate(step / f64::from(1 << halvings));
         Ok(())
     }
 
@@ -422,12 +425,15 @@ impl Prepared {
         let exponent = trials.scale_exponent(Round(0));
         let step = trials.step();
         self.manifest.subspace.scale_exponent = exponent;
-        self.manifest.step_24 = ((step * f64::from(1 << 24)).round() as u32).max(1);
+        self.manifest.set_first_learning_rate(step);
         Ok(self.manifest.check()?)
     }
 
     /// Measures how long this machine needs for a gradient of a run that was made before.
     pub fn time_gradient(&mut self, gradient: Gradient) -> Result<()> {
+        if self.manifest.costly().is_some() {
+            return self.time_costly_record();
+        }
         let mut range_test = range_test(self, gradient)?.with_rows(self.manifest.batch);
         let (began, mut shortest_s) = (Instant::now(), f64::INFINITY);
         for round in (0..5).take_while(|round| *round == 0 || began.elapsed().as_millis() < 200) {

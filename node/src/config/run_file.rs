@@ -168,7 +168,7 @@ const RUN_COMMENTS: &[(&str, &str)] = &[
     (
         "spsa",
         "A member's most probes in the first rounds, their rows, whether all rounds keep that size, the binary logarithm of a probe's width, \
-         and the model's number of parameters. Without that number, the defense has ratings instead of momenta.",
+         and for a `costly` loss the rounds for which the first learning rate is meant, and the rows that the guard watches.",
     ),
     ("guard", "Whether updates that make the loss far worse are rolled back."),
     (

@@ -215,6 +215,7 @@ pub(super) fn load(file: &RunFile) -> Result<Loaded> {
 fn loaded(base: State, data_hash: String, session: Option<&Arc<Session>>) -> Loaded {
     let name = session.and_then(|session| session.description.name.as_deref()).or(Some("model"));
     let task = TrainingTask {
+        held_out_stride: 1,
         base,
         learner: LearnerKind::Script(session.cloned()),
         population: 0,

@@ -7,11 +7,13 @@ use rumormill::data::shard::Shards;
 use rumormill::model::direction::Basis;
 use rumormill::model::objective::{Goals, ModelSpec};
 use rumormill::run::manifest::{Manifest, Spsa, Width};
+use rumormill::spsa::costly::Budget;
+use rumormill::spsa::row_parts;
 use rumormill::spsa::size::{self, RoundPlan};
 use rumormill::spsa::width::Trials;
 
 use crate::config::busy::busy;
-use crate::config::defaults::LANGUAGE_S;
+use crate::config::defaults::{ENDLESS, LANGUAGE_S};
 use crate::config::prepared::{Prepared, round_s};
 use crate::config::run_args::RunArgs;
 use crate::console::refuse_if;
@@ -30,6 +32,10 @@ const ADAPTER_STEP_PER_DIRECTION: f64 = 0.0008;
 /// In a simulation on the hidden states of SST-2 and TREC, rates from 0.1 to 0.4 ended alike.
 const LINEAR_PROBE_STEP: f64 = 0.15;
 
+/// The most validation rows, and audits per 1000 records, of a run whose founders deal the rows.
+const PARTS_VALIDATION_ROWS: u32 = 128;
+const PARTS_AUDITS: u16 = 20;
+
 /// A shorter record would not be clipped.
 pub(super) const PROBES_MIN: u16 = 8;
 
@@ -38,7 +44,7 @@ impl RunArgs {
     ///
     /// # Errors
     /// A round has fewer directions than `--probes` asks for.
-    pub(super) fn plan_spsa(&self, run: &mut Prepared) -> Result<()> {
+    pub(super) fn plan_spsa(&self, run: &mut Prepared, nodes: usize) -> Result<()> {
         let slots = run.manifest.subspace.slots_per_round;
         let probes = self.probes.map_or(0, u32::from);
         refuse_if(
@@ -51,13 +57,45 @@ impl RunArgs {
         // A linear probe's time goes into the hidden states of new rows. Fewer probes would only waste these.
         let all = run.spec.is_linear_probe().then(|| u16::try_from(slots).unwrap_or(u16::MAX));
         let few = run.spec.has_input_adapters().then(|| slots.min(ADAPTER_PROBES) as u16);
-        let settings = size::settings(&run.manifest, row_s, self.probes.or(all).or(few));
+        run.manifest.spsa = Some(size::settings(&run.manifest, row_s, self.probes.or(all).or(few)));
+        if run.spec.is_users() {
+            self.plan_for_cost(run, nodes)?;
+        }
+        let settings = run.manifest.spsa.expect("it was set just now");
         let width = match run.spec.is_users() {
             true => program_width(run, settings.rows, self.probe_width)?,
             // The node's own models compute with 32 bits.
             false => self.probe_width.unwrap_or_default(),
         };
-        run.manifest.spsa = Some(Spsa { width, ..settings });
+        let has_parts = row_parts::parts(usize::MAX, run.task.population) > 1;
+        let row_parts = has_parts && run.spec.is_linear_probe() && self.shards == Shards::Public;
+        run.manifest.spsa = Some(Spsa { width, row_parts, ..settings });
+        if run.manifest.founders_deal_rows() {
+            // Each member passes these rows through the model, beside those of its part.
+            let manifest = &mut run.manifest;
+            manifest.validation_rows = manifest.validation_rows.min(PARTS_VALIDATION_ROWS);
+            if self.audits.is_none() {
+                manifest.subspace.audit_permille =
+                    manifest.subspace.audit_permille.min(PARTS_AUDITS);
+            }
+        }
+        Ok(())
+    }
+
+    /// Gives a run the plan for a costly loss, if it has one. This number of `nodes` take turns on this machine.
+    fn plan_for_cost(&self, run: &mut Prepared, nodes: usize) -> Result<()> {
+        let budget = match (self.seconds, self.rounds) {
+            (Some(seconds), _) => Budget::Seconds(seconds / nodes as f64),
+            (None, Some(_)) => Budget::Rounds,
+            (None, None) => Budget::Work,
+        };
+        run.plan_for_cost(budget, self.batch.is_some())?;
+        if run.manifest.costly().is_some() && self.seconds.is_some() {
+            run.manifest.rounds = ENDLESS;
+        }
+        if let Some(rounds) = self.rounds_per_height {
+            run.manifest.rounds_per_height = rounds;
+        }
         Ok(())
     }
 
@@ -133,16 +171,30 @@ fn program_width(run: &Prepared, rows: u32, given: Option<Width>) -> Result<Widt
 }
 
 impl Prepared {
-    /// The width at which probes on this number of `rows` find a slope. Only a `given` one is tried.
-    pub(crate) fn tried_width(&self, rows: u32, given: Option<Width>) -> Result<Option<Width>> {
-        let trials = Trials {
+    /// The number of parts into which the founders deal the training rows.
+    pub(crate) fn row_parts(&self) -> usize {
+        match self.manifest.spsa.is_some_and(|spsa| spsa.row_parts) {
+            true => row_parts::parts(self.manifest.founders.count(), self.task.population),
+            false => 1,
+        }
+    }
+
+    /// Probes of the base model on this number of `rows`.
+    pub(super) fn trials(&self, rows: u32) -> Result<Trials<'_>> {
+        Ok(Trials {
             objective: &**self.task.objective()?,
             state: &self.task.base,
             basis: Basis { draws: RunId([0; 32]), ..self.manifest.basis() },
             slots: self.manifest.subspace.slots_per_round,
             population: self.task.population,
             rows,
-        };
+            minibatches: if self.manifest.costly().is_some() { 2 } else { 4 },
+        })
+    }
+
+    /// The width at which probes on this number of `rows` find a slope. Only a `given` one is tried.
+    pub(crate) fn tried_width(&self, rows: u32, given: Option<Width>) -> Result<Option<Width>> {
+        let trials = self.trials(rows)?;
         let width = busy("trying widths of probes", || match given {
             Some(width) => trials.changes_loss(width).then_some(width),
             None => trials.width(),
@@ -162,6 +214,9 @@ pub(super) fn statement(manifest: &Manifest) -> Option<String> {
     );
     if !manifest.spsa?.fixed {
         text += "; later rounds follow the members' speed and links";
+    }
+    if manifest.spsa?.row_parts {
+        text += "; members deal the rows, so that each passes only its part through the model";
     }
     if manifest.balance.as_ref().is_some_and(|balance| balance.mixture.len() > 1) {
         text += "; members draw their classes equally often, and adjust the logits for that";

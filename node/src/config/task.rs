@@ -20,6 +20,8 @@ pub struct TrainingTask {
     pub population: usize,
     /// Number of threads that the node may compute with.
     pub threads: usize,
+    /// The final model is evaluated on one in this number of the held-out rows.
+    pub held_out_stride: usize,
 }
 
 /// What takes a node's steps.
@@ -53,7 +55,13 @@ impl TrainingTask {
         base: State,
     ) -> TrainingTask {
         let population = objective.training_rows().unwrap_or(dataset.train.rows());
-        TrainingTask { base, learner: LearnerKind::Objective(objective), population, threads: 1 }
+        TrainingTask {
+            base,
+            learner: LearnerKind::Objective(objective),
+            population,
+            threads: 1,
+            held_out_stride: 1,
+        }
     }
 
     /// The model on its data.

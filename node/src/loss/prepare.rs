@@ -12,7 +12,9 @@ use rumormill::run::continuation::Continuation;
 use rumormill::run::manifest::{
     Admission, Founders, Manifest, MethodKind, Spsa, Subspace, usual_rounds_per_height,
 };
+use rumormill::spsa::costly::Budget;
 use rumormill::spsa::size;
+use rumormill::subspace::learning_rate::StepChoice;
 
 use super::fingerprint::Fingerprint;
 use super::function::Loss;
@@ -83,9 +85,12 @@ pub fn new_run(loss: Box<dyn Loss>, founders: Founders, rounds: u64) -> Result<P
 
 fn calibrate(run: &mut Prepared, objective: &LossObjective) -> Result<()> {
     run.set_baseline(&objective.quality(&run.task.base, Split::Sample, &mut Scratch::default()));
-    // Nothing is known of the loss's cost. Later rounds follow the members' speed.
+    // Later rounds follow the members' speed.
     let settings =
         Spsa { rows: run.manifest.batch / 4, ..size::settings(&run.manifest, None, None) };
+    run.manifest.spsa = Some(settings);
+    run.plan_for_cost(Budget::Rounds, false)?;
+    let settings = run.manifest.spsa.unwrap_or(settings);
     let width = run.tried_width(settings.rows, None)?;
     if width.is_none() {
         tracing::warn!(
@@ -93,6 +98,9 @@ fn calibrate(run: &mut Prepared, objective: &LossObjective) -> Result<()> {
         );
     }
     run.manifest.spsa = Some(Spsa { width: width.unwrap_or_default(), ..settings });
+    if run.calibrate_costly(StepChoice::Auto)? {
+        return Ok(());
+    }
     run.search_learning_rate()
 }
 
@@ -113,6 +121,12 @@ fn loaded(objective: &Arc<LossObjective>, base: State, data_hash: String) -> Loa
         dataset: Arc::new(program::dataset(Some(DATA), Vec::new(), [0; 2])),
         data_hash,
         spec: SPEC,
-        task: TrainingTask { base, learner, population: objective.rows, threads: 1 },
+        task: TrainingTask {
+            base,
+            learner,
+            population: objective.rows,
+            threads: 1,
+            held_out_stride: 1,
+        },
     }
 }

@@ -320,6 +320,8 @@ pub struct Scratch {
     pub waited: Duration,
     /// If there is one, [`Objective::quality`] may leave out the remaining rows as soon as it is set.
     pub hurry: Option<Arc<AtomicBool>>,
+    /// If there is one, [`Objective::quality`] may take only one in this number of rows.
+    pub stride: Option<usize>,
     table: table_model::Buffers,
 }
 

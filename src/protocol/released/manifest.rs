@@ -213,6 +213,12 @@ impl Manifest {
             "version",
             "must be above {RATINGS_VERSION} for the settings in balance"
         );
+        require!(
+            version > RATINGS_VERSION
+                || self.spsa.is_none_or(|it| it.costly.is_none() && !it.row_parts),
+            "version",
+            "must be above {RATINGS_VERSION} for spsa.costly and spsa.row_parts"
+        );
         let has_guests = matches!(self.founders, Founders::Minimum(2..));
         require!(
             version > HARDENED_VERSION

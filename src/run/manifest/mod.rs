@@ -17,7 +17,7 @@ pub use black_box::{
 pub use check::ManifestError;
 pub(crate) use check::require;
 pub use momenta::Parts;
-pub use spsa::{Spsa, Width};
+pub use spsa::{Costly, Spsa, Width};
 pub use subspace::{
     HEIGHT_LEN_MAX, LOCAL_STEPS_MAX, LocalSteps, Overrides, PROBES, SEGMENT_LEN_MAX, SLOTS_MAX,
     Subspace,
@@ -430,6 +430,11 @@ impl Manifest {
     /// The learning rate of the first round.
     pub fn first_learning_rate(&self) -> f64 {
         f64::from(self.step_24) / f64::from(1 << 24)
+    }
+
+    /// Sets that learning rate, as nearly as the manifest can hold it.
+    pub fn set_first_learning_rate(&mut self, rate: f64) {
+        self.step_24 = ((rate * f64::from(1 << 24)).round() as u32).max(1);
     }
 
     /// Whether members compute the agreed model's loss in each height. Scripts tell their training loss instead.

@@ -2,8 +2,8 @@
 
 use serde::{Deserialize, Serialize};
 
-use super::check::{check_ranges, require};
-use super::{Manifest, ManifestError, MethodKind};
+use super::check::{ROWS_MAX, check_ranges, require};
+use super::{Manifest, ManifestError, MethodKind, is_default};
 use crate::aggregation::Rule;
 use crate::base::float::pow2_f64;
 
@@ -20,6 +20,22 @@ pub struct Spsa {
     /// The width of probes.
     #[serde(default)]
     pub width: Width,
+    /// Whether each member draws only from [its part of the rows](crate::spsa::row_parts).
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub row_parts: bool,
+    /// What the plan for a [costly loss](crate::spsa::costly) adds.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub costly: Option<Costly>,
+}
+
+/// The settings of a run whose loss is costly.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct Costly {
+    /// The number of rounds for which the first learning rate is meant.
+    pub rounds: u32,
+    /// The training rows whose loss the guard watches, if the run has no validation rows.
+    pub watched_rows: u32,
 }
 
 /// The width ε of probes, as a binary logarithm.
@@ -74,6 +90,16 @@ impl Manifest {
         self.spsa.is_some() && self.ruleset().signed_results
     }
 
+    /// The settings for a costly loss, if the run has SPSA and such a loss.
+    pub fn costly(&self) -> Option<Costly> {
+        self.spsa?.costly
+    }
+
+    /// Whether the run has [parts of rows](crate::spsa::row_parts), and several founders to draw from them.
+    pub fn founders_deal_rows(&self) -> bool {
+        self.spsa.is_some_and(|spsa| spsa.row_parts) && self.founders.count() > 1
+    }
+
     /// The width of the run's probes.
     pub fn probe_width(&self) -> Width {
         self.spsa.map_or(Width::USUAL, |spsa| spsa.width)
@@ -101,6 +127,12 @@ impl Manifest {
             "spsa.width",
             "must be between -20 and 4"
         );
+        if let Some(Costly { rounds, watched_rows }) = spsa.costly {
+            check_ranges(&[
+                ("spsa.costly.rounds", rounds.into(), 1, u32::MAX.into()),
+                ("spsa.costly.watched_rows", watched_rows.into(), 1, ROWS_MAX),
+            ])?;
+        }
         check_ranges(&[
             ("spsa.probes", spsa.probes.into(), 1, self.subspace.slots_per_round.into()),
             ("spsa.rows", spsa.rows.into(), 1, self.batch.into()),

@@ -257,6 +257,12 @@ impl Manifest {
         ))
     }
 
+    /// The most rounds of a height whose records fit a segment and a block.
+    pub fn rounds_per_height_max(&self) -> u32 {
+        let per_slot = SEGMENT_LEN_MAX.min(HEIGHT_LEN_MAX / u64::from(self.subspace.redundancy));
+        (per_slot / u64::from(self.subspace.slots_per_round)) as u32
+    }
+
     /// What directions are made from.
     pub fn basis(&self) -> Basis {
         let pages = self.subspace.slots_per_round.div_ceil(PAGE_SLOTS as u32);

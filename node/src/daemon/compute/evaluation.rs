@@ -26,6 +26,8 @@ pub(crate) struct FinalEvaluation {
     pub(crate) objective: Weak<dyn Objective>,
     /// After this time, the remaining rows are left out.
     pub(crate) limit: Option<Duration>,
+    /// One in this number of the rows is evaluated.
+    pub(crate) stride: usize,
     /// Whether the nodes of a process may share their objective and its held-out rows. Otherwise none waits for another.
     pub(crate) is_shared: bool,
 }
@@ -42,14 +44,16 @@ impl FinalEvaluation {
             return last.evaluation.clone();
         }
         let evaluation = self.measure(learner);
-        if let Some(rows) = learner
-            .objective()
-            .held_out_rows()
-            .filter(|rows| self.limit.is_some() && *rows > evaluation.count)
-        {
+        let rows = learner.objective().held_out_rows().unwrap_or(0);
+        let count = evaluation.count;
+        if self.limit.is_some() && count < rows.div_ceil(self.stride) {
             say!(
-                "the time limit left room to evaluate {} of the {rows} held-out rows; `rumormill predict` evaluates all rows of a file",
-                evaluation.count
+                "the time limit left room to evaluate {count} of the {rows} held-out rows; `rumormill predict` evaluates all rows of a file"
+            );
+        } else if self.stride > 1 {
+            say!(
+                "this member has evaluated {count} of the {rows} held-out rows, since the members share the forward passes; \
+                 `rumormill eval` evaluates all"
             );
         }
         let objective = self.objective.clone();
@@ -63,7 +67,9 @@ impl FinalEvaluation {
         let measured = std::thread::scope(|scope| {
             let thread = scope.spawn(move || {
                 let _working = working;
-                busy("evaluating the model on the held-out rows", || learner.final_quality(signal))
+                busy("evaluating the model on the held-out rows", || {
+                    learner.final_quality(signal, self.stride)
+                })
             });
             let is_late = |limit| ended.recv_timeout(limit) == Err(RecvTimeoutError::Timeout);
             hurry.store(self.limit.is_some_and(is_late), Ordering::Relaxed);

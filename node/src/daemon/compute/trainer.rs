@@ -301,6 +301,7 @@ struct TrainerThread {
     finds_learning_rate: bool,
     /// With overlap: how long the learner's steps have taken since its last cut.
     stepping: Option<Duration>,
+    has_measured_quality: bool,
 }
 
 /// The user is told once that steps are too long, and not by every node of the process.
@@ -308,13 +309,14 @@ static SHORTENED: Once = Once::new();
 
 impl TrainerThread {
     fn new(task: TrainingTask, manifest: &Manifest) -> TrainerThread {
-        let TrainingTask { base, learner, population, threads } = task;
+        let TrainingTask { base, learner, population, threads, held_out_stride } = task;
         let learner = match learner {
             LearnerKind::Objective(objective) => {
                 let share = |limit_s| Duration::from_secs_f64(EVALUATION_SHARE * limit_s);
                 let judge = FinalEvaluation {
                     objective: Arc::downgrade(&objective),
                     limit: manifest.time_limit_s().map(share),
+                    stride: held_out_stride,
                     is_shared: !manifest.has_own_rows() && !is_run_of_a_loss(manifest),
                 };
                 let task = Task { objective, rows: None, population, base, threads };
@@ -327,6 +329,7 @@ impl TrainerThread {
             }
         };
         TrainerThread {
+            has_measured_quality: false,
             learner,
             measurement: None,
             finds_learning_rate: manifest.subspace.step_auto,
@@ -485,13 +488,13 @@ impl TrainerThread {
         match &mut self.learner {
             AnyLearner::Computing(learner, _) => {
                 learner.waited();
+                let is_first = !std::mem::replace(&mut self.has_measured_quality, true);
+                // A model that keeps its rows' hidden states will not need this time again.
+                let fills_cache = is_first && learner.objective().batched_probes().is_some();
                 let started = Instant::now();
                 let (train_loss, test) = (learner.train_loss(), learner.quality(Split::Sample));
-                Quality {
-                    train_loss,
-                    test,
-                    took: started.elapsed().saturating_sub(learner.waited()),
-                }
+                let took = started.elapsed().saturating_sub(learner.waited());
+                Quality { train_loss, test, took: if fills_cache { Duration::ZERO } else { took } }
             }
             AnyLearner::Script(script) => {
                 let test = script.learner.evaluation();
@@ -531,6 +534,7 @@ mod tests {
             learner: LearnerKind::Objective(objective),
             population,
             threads: 1,
+            held_out_stride: 1,
         };
         let (mut trainer, mut results) = Trainer::start(task, &Manifest::template());
         let (gradient, slots) = (Gradient::Backprop, [Slot(3)].into());
@@ -544,6 +548,7 @@ mod tests {
             path: None,
             probes: None,
             spsa_rows: None,
+            row_holders: None,
         };
         trainer.measure(assignment.clone());
         assert!(results.blocking_recv().is_none());

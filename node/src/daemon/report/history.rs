@@ -25,6 +25,9 @@ const PAUSE: Duration = Duration::from_secs(1);
 const FIRST_SHARE: u32 = 12;
 const LATER_SHARE: u32 = 50;
 
+/// That number if the loss is costly. Its run has few probes, and each counts.
+const COSTLY_SHARE: u32 = 150;
+
 /// The pause also grows to one part in this number of the time since the start. So the file grows by the logarithm of the
 /// time: about 3,000 lines in the first day, and 1,700 more in a month.
 const DENSITY: u32 = 500;
@@ -102,7 +105,10 @@ impl History {
             Some(asked) => match asked.try_recv() {
                 Ok(quality) => {
                     self.asked = None;
-                    let share = (25 * self.points.len() as u32).clamp(FIRST_SHARE, LATER_SHARE);
+                    let share = match protocol.manifest().costly() {
+                        Some(_) => COSTLY_SHARE,
+                        None => (25 * self.points.len() as u32).clamp(FIRST_SHARE, LATER_SHARE),
+                    };
                     self.due = Instant::now() + PAUSE.max(share * quality.took).max(age / DENSITY);
                     self.note_quality(protocol, disk, age, quality);
                 }

@@ -10,6 +10,9 @@ use crate::daemon::report::members::Contribution;
 use crate::daemon::report::point::Point;
 use crate::daemon::report::steps::StepCount;
 
+/// A measurement that is older than this, in seconds, is shown with its round.
+const STALE_S: f64 = 20.0;
+
 /// A run, as a node sees it now.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct RunView {
@@ -32,6 +35,9 @@ pub struct RunView {
     pub seconds_left: Option<f64>,
     /// Loss and accuracy so far.
     pub points: Vec<Point>,
+    /// The newest loss that the members have agreed on: that of the validation rows, or of some training rows.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub agreed_loss: Option<f64>,
     /// Precision, recall and confusion of the first classes, on held-out rows.
     pub per_class: Option<ClassReport>,
     /// For numbers to predict: the root mean square error on held-out rows, in their unit.
@@ -120,9 +126,15 @@ impl RunView {
         }
     }
 
-    /// The last measurement, for one line of text.
+    /// The last measurement, for one line of text. A costly model is seldom measured, so the agreed loss
+    /// stands beside an old one.
     pub(crate) fn quality(&self) -> Option<String> {
         let last = self.points.last()?;
-        Some(Measure::new(&self.model).quality(last.accuracy, last.loss))
+        let measured = Measure::new(&self.model).quality(last.accuracy, last.loss);
+        if self.seconds < last.seconds + STALE_S || self.round <= last.step {
+            return Some(measured);
+        }
+        let present = self.agreed_loss.map(|loss| format!("loss {loss:.4} on training rows; "));
+        Some(format!("{}in round {}, {measured}", present.unwrap_or_default(), last.step))
     }
 }

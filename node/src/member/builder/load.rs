@@ -25,6 +25,9 @@ use crate::storage::{checkpoint, run_key};
 
 const ONLY_FOR_ITS_PROGRAM: &str = "this run trains the loss of a Rust program, so only that program can take part; ask the run's creator for it";
 
+/// Members that deal the rows still evaluate this number of held-out ones.
+const EVALUATED_MIN: usize = 150;
+
 /// The settings of a node before its start. [`Node::builder`](crate::Node::builder) makes one.
 ///
 /// By default, the node listens on a free TCP port of all interfaces, and keeps its files in a
@@ -111,6 +114,8 @@ fn load_files(plan: &mut Launch, stays: bool) -> Result<Prepared> {
     prepared.works()?;
     file.node.inputs = file.node.inputs.with_whole_paths();
     prepared.task.threads = cores();
+    let held_out = prepared.task.objective().ok().and_then(|it| it.held_out_rows()).unwrap_or(0);
+    prepared.task.held_out_stride = prepared.row_parts().min(held_out / EVALUATED_MIN).max(1);
     for note in prepared.notes() {
         match note.strip_prefix("warning: ") {
             Some(warning) => tracing::warn!("{warning}"),

@@ -170,6 +170,7 @@ impl MethodRules for ProjectedRules {
             duty,
             suspected,
             spsa,
+            row_holders: spsa::row_holders(manifest, state, height, active),
             twins: match before {
                 Some(before) => before.search.as_deref().map(Search::twins),
                 None => Search::first(manifest).as_ref().map(Search::twins),
@@ -246,13 +247,14 @@ pub(super) fn conclude(
     if may_overshoot {
         report.loss = f32::NAN;
     }
-    let Watched { mut stopping, guard, rollback, learning_rate_max } = state.watch_loss(
-        manifest,
-        heights_max,
-        report,
-        (pace.usual, pace_next.usual),
-        guard::least_step(state.learning_rate(manifest, 0), adjusts),
-    );
+    // Chance does not keep a loss above that of the base model, so the learning rate is too high then.
+    let has_lost = state.guard().is_some_and(|guard| guard.is_above_base(report.loss));
+    let least_step = match has_lost && manifest.costly().is_some() {
+        true => 0.0,
+        false => guard::least_step(state.learning_rate(manifest, 0), adjusts),
+    };
+    let Watched { mut stopping, guard, rollback, learning_rate_max } =
+        state.watch_loss(manifest, heights_max, report, (pace.usual, pace_next.usual), least_step);
     // Ballots reject members in this height, and judges in the next one.
     let rejected = match &weighing {
         Some(weighing) => weighing.rejected.clone(),

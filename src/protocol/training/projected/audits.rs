@@ -156,6 +156,7 @@ impl ProjectedTraining {
                 path,
                 probes: None,
                 spsa_rows: plan.map(|plan| plan.rows),
+                row_holders: settings.subspace().row_holders.clone(),
             };
             // The member had closed all earlier rounds, or all but the last one. Nobody knows which, so both models are
             // tried.

@@ -1,13 +1,17 @@
 //! Connects [`crate::spsa`] to the records and settings of a height.
 
+use std::sync::Arc;
+
 use super::ProjectedTraining;
 use super::records::Records;
 use crate::aggregation::quorum::Duty;
-use crate::base::id::{Origin, Round};
+use crate::base::id::{NodeId, Origin, Round};
 use crate::base::time::Time;
 use crate::protocol::agreed::HeightSettings;
 use crate::protocol::deciding::Deciding;
 use crate::protocol::run::Run;
+use crate::protocol::run_state::RunState;
+use crate::run::credit::Credit;
 use crate::run::manifest::Manifest;
 use crate::spsa::aggregation::Values;
 use crate::spsa::deal::Deal;
@@ -24,6 +28,31 @@ pub(super) const HISTORY_PATIENCE: u32 = 12;
 pub(super) fn deal(run: &Run, settings: &HeightSettings, plan: RoundPlan, round: u64) -> Deal {
     let draws = run.rules.manifest.draws();
     Deal::new(plan.table, &draws, Round(round), settings.roster_len, &settings.active)
+}
+
+/// A member keeps its part of the rows while its records have counted in one of this number of heights.
+const HOLDING_HEIGHTS: u64 = 3;
+
+/// The members among which the rows are dealt in a height: those whose records have counted lately, and new ones.
+/// `None` if all members draw from all rows.
+pub(super) fn row_holders(
+    manifest: &Manifest,
+    state: &RunState,
+    height: u64,
+    active: &[Origin],
+) -> Option<Arc<[NodeId]>> {
+    manifest.spsa.filter(|spsa| spsa.row_parts)?;
+    let credit = |height: u64, origin: Origin| {
+        let credits = state.before_last(height).map_or(&[][..], |outcome| &outcome.credits);
+        credits.get(origin.index()).copied().unwrap_or_default()
+    };
+    let holds = |origin: Origin| {
+        let now = credit(height, origin);
+        let is_new = now == Credit::default() && active.contains(&origin);
+        is_new || now.steps > credit(height.saturating_sub(HOLDING_HEIGHTS), origin).steps
+    };
+    let holders = state.roster().ids().filter(|(origin, _)| holds(*origin));
+    Some(holders.map(|(_, id)| *id).collect())
 }
 
 impl ProjectedTraining {
@@ -54,6 +83,7 @@ impl ProjectedTraining {
         worker.position += piece;
         Some(Assignment {
             spsa_rows: Some(plan.rows),
+            row_holders: settings.subspace().row_holders.clone(),
             ..Assignment::new(Round(worker.round), slots, run.me, Gradient::Probe)
         })
     }

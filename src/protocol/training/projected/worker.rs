@@ -15,6 +15,7 @@ use crate::protocol::deciding::Deciding;
 use crate::protocol::method::Context;
 use crate::protocol::run::Run;
 use crate::protocol::{Event, Output};
+use crate::spsa::costly::{self, Progress};
 use crate::spsa::keeping_up::KeepingUp;
 use crate::spsa::lb8;
 use crate::spsa::rating::job::RatingJob;
@@ -454,7 +455,7 @@ impl ProjectedTraining {
                 squares: lengths.squares,
                 rescaled: length * self.rounds.closed as f64,
                 share: learning_rate::SINGLE_STEP_SHARE
-                    * if manifest.has_cheap_probes() { damping(slots) } else { 1.0 },
+                    * if manifest.has_cheap_probes() { damping(manifest, slots) } else { 1.0 },
                 slots,
             },
         };
@@ -462,6 +463,20 @@ impl ProjectedTraining {
             true if manifest.is_black_box() => {
                 let rate = black_box::learning_rate(distance, lengths.squares, self.rounds.closed);
                 Some(rate / step_of(last))
+            }
+            true if manifest.costly().is_some() => {
+                // A run with a time limit learns its length from the first reports.
+                let is_known =
+                    manifest.time_limit_ms == 0 || state.stopping(manifest).elapsed_s() > 0.0;
+                let plan = deciding.settings(height).and_then(|it| it.subspace().spsa);
+                let progress = Progress {
+                    closed: self.rounds.closed,
+                    rounds: is_known.then_some(schedule.rounds),
+                    directions: plan.map_or(slots, |plan| plan.table.directions()),
+                    squares: lengths.squares,
+                    distance,
+                };
+                costly::learning_rate(manifest, progress).map(|rate| rate / step_of(last))
             }
             true => path.multiple(distance),
             false => Some(1.0),

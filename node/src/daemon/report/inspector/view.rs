@@ -73,6 +73,10 @@ impl Inspector<'_> {
             Some((here.min(other), here.max(other)))
         });
         let waits = self.waits_long_for();
+        // With own rows, members agree only on a ratio of losses.
+        let has_loss = manifest.validates() && !manifest.has_own_rows() && !manifest.is_black_box();
+        let guard = self.protocol.state().guard().filter(|_| has_loss);
+        let agreed_loss = guard.and_then(|guard| guard.last_loss());
         RunView {
             name: manifest.name.clone(),
             model: manifest.model.clone(),
@@ -88,6 +92,7 @@ impl Inspector<'_> {
                 .as_ref()
                 .map(|history| history.points.clone())
                 .unwrap_or_default(),
+            agreed_loss: agreed_loss.map(f64::from),
             per_class: self.reports.history.as_ref().and_then(|history| history.classes.clone()),
             rmse: self.reports.history.as_ref().and_then(History::rmse),
             bytes_sent: counts.bytes_sent,
