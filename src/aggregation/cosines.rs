@@ -119,7 +119,7 @@ pub(super) fn choose(
         };
         trust[member] = window.correlation(member, neighbor);
         let rounds = momenta.rounds_of(member).min(momenta.rounds_of(neighbor));
-        let slots = window.slots[member * window.origins + neighbor];
+        let slots = window.shared(member, neighbor);
         let of_pair = MINIBATCH_DEVIATION * MINIBATCH_DEVIATION / rounds + 1.0 / slots;
         let chance = (of_pair * median_variance(members.len())).sqrt();
         if trust[member] < -chance {
@@ -168,7 +168,7 @@ fn median_neighbor(
     members: &[usize],
     faulty: usize,
 ) -> Option<usize> {
-    let shares = |other: &usize| window.slots[member * window.origins + other] > 0.0;
+    let shares = |other: &usize| window.shared(member, *other) > 0.0;
     let met = members.iter().copied().filter(|other| *other != member && shares(other));
     let mut met = Vec::from_iter(met.map(|other| (window.correlation(member, other), other)));
     met.sort_by(|a, b| a.0.total_cmp(&b.0));

@@ -70,7 +70,7 @@ impl Aggregator for Monna {
 
 /// The mean cosine of a member with its nearest neighbors. `None` if it shares no slot with another member.
 fn score(window: &Window, member: usize, members: &[usize], faulty: usize) -> Option<f64> {
-    let shares = |other: &&usize| window.slots[member * window.origins + **other] > 0.0;
+    let shares = |other: &&usize| window.shared(member, **other) > 0.0;
     let met = members.iter().filter(|other| **other != member).filter(shares);
     let mut cosines: Vec<f64> = met.map(|&other| window.correlation(member, other)).collect();
     cosines.sort_by(|a, b| b.total_cmp(a));

@@ -81,6 +81,16 @@ impl Reputation {
         self.sums.iter().map(|&(_, raised)| (raised > 0.0).then_some(raised - 1.0)).collect()
     }
 
+    /// Forgets the positive long means of the origins that `rests` accepts. Members agree less and less during a run, so an
+    /// old one would make the present ones look low.
+    pub(crate) fn forget_agreement(&mut self, rests: impl Fn(usize) -> bool) {
+        for (position, (_, raised)) in self.sums.iter_mut().enumerate() {
+            if *raised > 1.0 && rests(position) {
+                *raised = 0.0;
+            }
+        }
+    }
+
     /// Sets the long mean of an origin that has a total. It is from −1 to 1.
     pub(super) fn set_long_mean(&mut self, position: usize, mean: f64) {
         self.sums[position].1 = (mean + 1.0).max(f64::MIN_POSITIVE);

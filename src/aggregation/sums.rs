@@ -173,10 +173,13 @@ fn typical(values: &RoundValues) -> f64 {
 }
 
 /// Sums over a window of rounds, each weighted by `β^(2·age)`, for all pairs of origins. They are row-major square
-/// matrices.
+/// matrices, with a row for each origin that has a value, after a row of zeros for all others.
 pub(super) struct Window {
     pub(super) origins: usize,
-    pub(super) slots: Vec<f64>,
+    /// The row of each origin, and the number of rows.
+    rows: Vec<u16>,
+    side: usize,
+    slots: Vec<f64>,
     difference: Vec<f64>,
     product: Vec<f64>,
     /// Of squares of the row's origin, over the slots that it shares with the column's.
@@ -187,9 +190,20 @@ pub(super) struct Window {
 impl Window {
     pub(super) fn new(momenta: &Momenta<'_>) -> Window {
         let origins = momenta.origins;
-        let square = vec![0.0; origins * origins];
+        let mut rows = vec![0; origins];
+        let mut side = 1;
+        let sizes = || momenta.rounds.iter().map(|round| &round.sums().sizes);
+        let has_value =
+            |origin: usize| sizes().any(|all| all.get(origin).is_some_and(|it| it.all > 0.0));
+        for origin in (0..origins).filter(|origin| has_value(*origin)) {
+            rows[origin] = side as u16;
+            side += 1;
+        }
+        let square = vec![0.0; side * side];
         let mut window = Window {
             origins,
+            rows,
+            side,
             slots: square.clone(),
             difference: square.clone(),
             product: square.clone(),
@@ -199,9 +213,9 @@ impl Window {
         let mut factor = 1.0;
         for round in momenta.rounds.iter().rev() {
             let sums = round.sums();
-            for pair in &sums.pairs {
+            for pair in sums.pairs.iter().filter(|pair| pair.slots > 0.0) {
                 let (a, b) = (usize::from(pair.a), usize::from(pair.b));
-                let (cell, mirrored) = (a * origins + b, b * origins + a);
+                let (cell, mirrored) = (window.cell(a, b), window.cell(b, a));
                 window.slots[cell] += factor * pair.slots;
                 window.difference[cell] += factor * pair.difference;
                 window.product[cell] += factor * pair.product;
@@ -221,15 +235,24 @@ impl Window {
             .excluded
             .iter()
             .for_each(|origin| window.sizes[origin.index()] = Magnitudes::default());
-        for a in 0..origins {
-            for b in a + 1..origins {
-                let (cell, mirrored) = (a * origins + b, b * origins + a);
+        for a in 0..side {
+            for b in a + 1..side {
+                let (cell, mirrored) = (a * side + b, b * side + a);
                 window.slots[mirrored] = window.slots[cell];
                 window.difference[mirrored] = window.difference[cell];
                 window.product[mirrored] = window.product[cell];
             }
         }
         window
+    }
+
+    fn cell(&self, a: usize, b: usize) -> usize {
+        usize::from(self.rows[a]) * self.side + usize::from(self.rows[b])
+    }
+
+    /// The number of slots that two origins share.
+    pub(super) fn shared(&self, a: usize, b: usize) -> f64 {
+        self.slots[self.cell(a, b)]
     }
 
     /// Origins with any value, without the excluded.
@@ -246,14 +269,14 @@ impl Window {
     /// The standard deviation of an origin's correlation with all others together if they have nothing in common. It is
     /// one over the root of the number of values that the origin shares with them.
     pub(super) fn chance(&self, origin: usize) -> f64 {
-        let row = &self.slots[origin * self.origins..(origin + 1) * self.origins];
+        let row = &self.slots[usize::from(self.rows[origin]) * self.side..][..self.side];
         1.0 / row.iter().sum::<f64>().max(1.0).sqrt()
     }
 
     /// The mean squared difference of two origins over the slots that they share, in the unit of the loss. It is
     /// infinite without shared slots, and zero from an origin to itself.
     pub(super) fn distance(&self, a: usize, b: usize) -> f64 {
-        let cell = a * self.origins + b;
+        let cell = self.cell(a, b);
         match () {
             () if a == b => 0.0,
             () if self.slots[cell] > 0.0 => self.difference[cell] / self.slots[cell],
@@ -263,7 +286,7 @@ impl Window {
 
     /// The mean squared difference of two origins' clipped values, in typical magnitudes.
     pub(super) fn clipped_distance(&self, a: usize, b: usize) -> f64 {
-        let (cell, mirrored) = (a * self.origins + b, b * self.origins + a);
+        let (cell, mirrored) = (self.cell(a, b), self.cell(b, a));
         match () {
             () if a == b => 0.0,
             () if self.slots[cell] > 0.0 => {
@@ -277,7 +300,7 @@ impl Window {
     /// The correlation (about zero) of clipped values over the slots that two origins share. It is zero without shared
     /// slots, or if one origin has only zeros there.
     pub(super) fn correlation(&self, a: usize, b: usize) -> f64 {
-        let (cell, mirrored) = (a * self.origins + b, b * self.origins + a);
+        let (cell, mirrored) = (self.cell(a, b), self.cell(b, a));
         let energy = self.energy[cell] * self.energy[mirrored];
         if energy > 0.0 { (self.product[cell] / energy.sqrt()).clamp(-1.0, 1.0) } else { 0.0 }
     }

@@ -90,9 +90,7 @@ pub(super) fn scores(window: &Window, others: &[usize]) -> Vec<f64> {
     let score = |origin: usize| {
         let met = others.iter().filter(|&&other| other != origin);
         let mut pairs: Vec<(f64, f64)> = met
-            .map(|&other| {
-                (window.correlation(origin, other), window.slots[origin * window.origins + other])
-            })
+            .map(|&other| (window.correlation(origin, other), window.shared(origin, other)))
             .filter(|(_, slots)| *slots > 0.0)
             .collect();
         weighted_median(&mut pairs)

@@ -6,6 +6,7 @@
 //! |---|---|
 //! | founders | vote from the start |
 //! | invited members | vote once they have worked for an hour ([`VoteRule::trial`]) |
+//! | members beyond [`VoteRule::most`] | vote once a vote is free, and they have worked for that hour |
 //! | strangers | vote only if a member that leaves hands them its vote |
 //! | one or two members with a vote | the most senior one decides alone, until there are four |
 //! | the first three members, with [`VoteRule::early`] | decide together after minutes; the vote of one that is away rests soon |
@@ -71,6 +72,8 @@ pub struct VoteRule {
     pub lasts: bool,
     /// Whether a member can withdraw for a while. It does so by handing its vote to itself.
     pub rests: bool,
+    /// The most voters. Further members wait for a vote to become free.
+    pub most: usize,
 }
 
 /// When a member began to work, and when it had its last records, in the run's time.
@@ -126,10 +129,11 @@ pub struct Voters {
 }
 
 impl Voters {
-    /// The votes at the start of a run. `founders` are in the order of their seniority.
-    pub fn new(founders: impl Iterator<Item = Origin>) -> Voters {
-        let electors: Vec<Origin> = founders.collect();
+    /// The votes at the start of a run. `founders` are in the order of their seniority, and the first `most` of them vote.
+    pub fn new(founders: impl Iterator<Item = Origin>, most: usize) -> Voters {
+        let mut electors: Vec<Origin> = founders.collect();
         let candidates = electors.iter().map(|origin| (*origin, None)).collect();
+        electors.truncate(most);
         Voters { candidates, electors, ..Voters::default() }
     }
 
@@ -323,7 +327,8 @@ impl Voters {
             few if few + new.len() >= least => least - few,
             _ => 0,
         };
-        for (_, origin) in new.into_iter().take(room) {
+        let free = rule.most.saturating_sub(self.electors.len());
+        for (_, origin) in new.into_iter().take(room.min(free)) {
             self.electors.push(origin);
             self.gone.remove(&origin);
         }
@@ -338,8 +343,14 @@ impl Voters {
 mod tests {
     use super::*;
 
-    pub(super) const RULE: VoteRule =
-        VoteRule { trial: 3_600, lapse: 86_400, early: 0, lasts: true, rests: true };
+    pub(super) const RULE: VoteRule = VoteRule {
+        trial: 3_600,
+        lapse: 86_400,
+        early: 0,
+        lasts: true,
+        rests: true,
+        most: usize::MAX,
+    };
 
     pub(crate) fn origins(numbers: &[u16]) -> Vec<Origin> {
         numbers.iter().copied().map(Origin).collect()
@@ -361,7 +372,7 @@ mod tests {
     impl Run {
         /// A run with this number of founders.
         fn founded(founders: u16) -> Run {
-            Run(Voters::new((0..founders).map(Origin)), RULE)
+            Run(Voters::new((0..founders).map(Origin), usize::MAX), RULE)
         }
 
         /// Certifies heights with records of these members.

@@ -48,6 +48,7 @@ impl Validation {
         let watched = match manifest.costly() {
             _ if !manifest.guard => 0,
             Some(costly) => costly.watched_rows as usize,
+            None if manifest.spsa.is_some_and(|spsa| spsa.row_parts) => manifest.batch as usize,
             None => WATCHED_MIN.max(2 * manifest.batch as usize),
         };
         Validation {

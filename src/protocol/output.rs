@@ -252,6 +252,9 @@ pub struct Stats {
     /// Signatures of other nodes that were checked.
     #[serde(skip)]
     pub signatures: u64,
+    /// Signed segments and ballots that were new here. Without a common cache, each costs a signature.
+    #[serde(skip)]
+    pub statements: u64,
     /// Bytes of blobs that were read from the disk for neighbors.
     #[serde(skip)]
     pub loaded: u64,

@@ -56,6 +56,8 @@ pub struct Ruleset {
     pub signed_results: bool,
     /// With SPSA, [momenta in the weights' space](crate::spsa::monna) weigh the members, where they fit.
     pub momenta: bool,
+    /// With SPSA, only the most senior members vote, as many as a [committee](crate::spsa::committee) has.
+    pub capped_voters: bool,
     /// The rules of the subspace method.
     pub subspace: SubspaceRuleset,
     /// The rules of the sparse method.
@@ -117,6 +119,7 @@ impl Ruleset {
         awaited_members: true,
         signed_results: true,
         momenta: true,
+        capped_voters: true,
         subspace: SubspaceRuleset {
             aggregator: Rule::selection,
             common_slots: 0,

@@ -148,8 +148,7 @@ impl Losses {
     }
 
     fn are_flat(&self, manifest: &Manifest) -> bool {
-        let is_noisy = manifest.has_noisy_losses() && !manifest.founders_deal_rows();
-        let least = if is_noisy { PATIENCE_MAX } else { PATIENCE_MIN };
+        let least = if manifest.has_noisy_losses() { PATIENCE_MAX } else { PATIENCE_MIN };
         // The loss of SPSA is so noisy that one lucky model can look best for long.
         let share = if manifest.spsa.is_some() { 1 } else { 2 };
         let patience = (self.fallen.heights / share).clamp(least, longest(manifest, PATIENCE_MAX));
@@ -302,12 +301,7 @@ impl Stopping {
     pub fn earlier_best(&self, manifest: &Manifest) -> Option<Validated> {
         let Losses { last, best, .. } = self.losses?;
         let margin = if last.heights <= best.heights + RECENT { RECENTLY_WORSE } else { WORSE };
-        // Founders that deal the rows validate on so few that an earlier model often leads by chance.
-        let chance = match manifest.founders_deal_rows() {
-            true => 1.0 / (manifest.validation_rows as f32).sqrt(),
-            false => 0.0,
-        };
-        let is_worse = last.loss > best.loss + (margin + chance) * best.loss.abs();
+        let is_worse = last.loss > best.loss + margin * best.loss.abs();
         (is_worse && best.heights + manifest.reach().end >= self.heights).then_some(best)
     }
 
@@ -396,6 +390,7 @@ mod tests {
             rows: 1,
             fixed: false,
             width: Width::USUAL,
+            committee: false,
             row_parts: false,
             costly: None,
         });

@@ -26,12 +26,14 @@ use rumormill::subspace::projected_gradient::Gradient;
 use crate::link::{Agenda, LinkModel, Links};
 
 mod actions;
+mod charges;
 mod outputs;
 mod row_cache;
 mod scripts;
 mod sync;
 
 pub use actions::Action;
+pub use charges::Charges;
 pub use row_cache::RowCache;
 pub use scripts::{ScriptAnswer, ScriptCall};
 
@@ -132,6 +134,10 @@ pub struct SimNode {
     /// With SPSA, makes rows costly the first time that they are drawn.
     pub row_cache: Option<RowCache>,
     busy_until: Time,
+    /// Until when its loop works on the last input, if that is [charged](Simulation::charges).
+    loop_until: Time,
+    /// The time that it has worked: for the protocol if that is charged, and for its model.
+    pub worked: Time,
     /// The steps that it has taken since its last cut.
     steps_ahead: u16,
     paused_until: Time,
@@ -193,6 +199,8 @@ pub struct Simulation<T: Trainer> {
     pub retained: Option<u64>,
     /// How long the Gram matrix of a round takes, beside the protocol. `None`: no time, and the protocol computes it itself.
     pub compare_time: Option<Time>,
+    /// What the protocol's work takes. `None`: no time. A node has one core for that, and one for its model.
+    pub charges: Option<Charges>,
     /// The models.
     pub trainer: T,
 }
@@ -220,6 +228,8 @@ impl<T: Trainer> Simulation<T> {
                 pass_time: Time::from_millis(5),
                 row_cache: None,
                 busy_until: Time::ZERO,
+                loop_until: Time::ZERO,
+                worked: Time::ZERO,
                 steps_ahead: 0,
                 paused_until: Time::ZERO,
                 wake_at: None,
@@ -249,6 +259,7 @@ impl<T: Trainer> Simulation<T> {
             blobs: BTreeMap::new(),
             retained: None,
             compare_time: None,
+            charges: None,
             trainer,
         }
     }
@@ -349,7 +360,15 @@ impl<T: Trainer> Simulation<T> {
     pub fn handle(&mut self, node: usize, input: Input) {
         let Some(protocol) = self.nodes[node].protocol.as_mut() else { return };
         let mut outputs = Vec::new();
+        let before = self.charges.map(|charges| (charges, protocol.stats()));
+        let is_frame = charges::is_frame(&input);
         protocol.handle(input, self.now, &mut outputs);
+        if let Some((charges, before)) = before {
+            let took = charges.of(is_frame, &before, &protocol.stats());
+            let host = &mut self.nodes[node];
+            host.loop_until = host.loop_until.max(self.now) + took;
+            host.worked = host.worked + took;
+        }
         self.perform(node, outputs);
     }
 

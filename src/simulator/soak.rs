@@ -384,6 +384,7 @@ fn with_spsa(mut manifest: Manifest, rng: &mut KeyedRng) -> Manifest {
     manifest.subspace.slots_per_round *= 1 + rng.index(4);
     let probes = 1 + rng.index(manifest.subspace.slots_per_round) as u16;
     manifest.spsa = Some(Spsa {
+        committee: false,
         row_parts: false,
         costly: None,
         probes,

@@ -30,26 +30,30 @@ const FIRST: Width = Width(-4);
 const OCTAVES_MAX: f64 = 4.0;
 
 /// The most widths that are tried.
-const TRIES_MAX: usize = 8;
+const TRIES_MAX: usize = 10;
+
+/// A width is near enough if its rise is within this number of octaves of the wanted one.
+const OCTAVES_NEAR: f64 = 2.5;
 
 impl Trials<'_> {
     /// The radius at the base model. `None` if the loss shows no curvature, as an error rate at chance does.
     pub fn radius(&self) -> Option<f64> {
         let mut scratch = Scratch::default();
         let mut width = FIRST;
+        let mut directions = TRYING;
         for _ in 0..TRIES_MAX {
-            let octaves = match self.rise(width, TRYING, &mut scratch) {
-                Some(rise) => (RISE_WANTED / rise.abs()).log2().clamp(-OCTAVES_MAX, OCTAVES_MAX),
-                None => -OCTAVES_MAX,
-            };
-            width = Width(width.0 + octaves.round() as i8).clamp(Width::MIN, Width::MAX);
-            if octaves.abs() <= 2.0 {
-                break;
+            let rise = self.rise(width, directions, &mut scratch);
+            let octaves = rise.map_or(-OCTAVES_MAX, |rise| (RISE_WANTED / rise.abs()).log2());
+            let is_near = octaves.abs() <= OCTAVES_NEAR;
+            if is_near && directions == MEASURING {
+                return rise.filter(|rise| *rise > 0.0).map(|rise| width.epsilon() / rise);
             }
+            // Few directions can mislead, so the search may go on after a measurement.
+            directions = if is_near { MEASURING } else { TRYING };
+            let change = octaves.clamp(-OCTAVES_MAX, OCTAVES_MAX).round() as i8;
+            width = Width(width.0 + change).clamp(Width::MIN, Width::MAX);
         }
-        let rise = self.rise(width, MEASURING, &mut scratch)?;
-        let is_plausible = (RISE_WANTED / 8.0..=8.0 * RISE_WANTED).contains(&rise);
-        is_plausible.then(|| width.epsilon() / rise)
+        None
     }
 
     /// The mean rise of the loss along this number of `directions`, divided by what the gradient of one row changes.

@@ -144,6 +144,7 @@ mod tests {
                 rows: 1,
                 fixed,
                 width: Default::default(),
+                committee: false,
                 row_parts: false,
                 costly: None,
             }),

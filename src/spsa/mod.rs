@@ -13,11 +13,13 @@
 //!
 //! [`size`] fits the rounds to the members' speed and links, and [`keeping_up`] lets a member sit out
 //! that is too slow even so. A [`costly`] loss gets short records, and a learning rate from its [`curvature`].
-//! With a linear head, members draw from [`row_parts`]. `protocol/training/projected/spsa.rs`
+//! With a linear head, members draw from [`row_parts`]. In a large run with a cheap loss, only a [`committee`] sends.
+//! `protocol/training/projected/spsa.rs`
 //! connects these parts to gossip and consensus.
 
 pub mod aggregation;
 pub mod clock;
+pub mod committee;
 pub mod costly;
 pub mod curvature;
 pub mod deal;

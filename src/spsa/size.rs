@@ -10,6 +10,7 @@
 
 use bincode::{Decode, Encode};
 
+use super::committee::SEATS;
 use super::deal::Table;
 use crate::model::objective::Objective;
 use crate::run::manifest::{Manifest, Spsa};
@@ -58,9 +59,18 @@ pub fn settings(manifest: &Manifest, row_s: Option<f64>, fixed: Option<u16>) -> 
         rows: quarter.div_ceil(parts as u32),
         fixed: fixed.is_some(),
         width: manifest.probe_width(),
+        committee: fixed.is_none()
+            && row_s.is_some_and(|row_s| is_cheap(manifest, row_s * f64::from(quarter))),
         row_parts: false,
         costly: None,
     }
+}
+
+/// Whether a [committee](super::committee) suffices if a probe takes `probe_s` seconds: its members then fill all slots
+/// within a round. Its defense needs momenta, since ratings would need the word of members that do not send.
+pub fn is_cheap(manifest: &Manifest, probe_s: f64) -> bool {
+    probe_s * manifest.assignment_len(SEATS) as f64 <= ROUND_S
+        && manifest.has_room_for_momenta(SEATS)
 }
 
 /// The time of a member's probe on [`Spsa::rows`] rows, in seconds.
@@ -150,6 +160,7 @@ impl RoundPlan {
         agreed: Option<RoundSize>,
     ) -> Option<RoundPlan> {
         let Spsa { probes, rows, fixed, costly, .. } = manifest.spsa?;
+        let members = manifest.senders_of(members);
         if fixed {
             let probes = usize::from(probes);
             let room = JOINED_HEIGHT_BYTES / manifest.rounds_per_height as usize;

@@ -12,6 +12,7 @@ use crate::aggregation::quorum::Duty;
 use crate::base::id::{NodeId, Origin};
 use crate::run::manifest::Manifest;
 use crate::run::stopping::Schedule;
+use crate::spsa::committee::Committee;
 use crate::spsa::monna::Momenta;
 use crate::spsa::size::{RoundPlan, RoundSize};
 
@@ -40,11 +41,18 @@ pub struct SubspaceSettings {
     pub twins: Option<TwinSchedule>,
     /// The probes of its rounds, with SPSA.
     pub spsa: Option<RoundPlan>,
+    /// The members whose records count, in order, if a [committee](crate::spsa::committee) is drawn.
+    pub senders: Option<Vec<Origin>>,
     /// The members among which the rows are dealt, if each draws only from [its part](crate::spsa::row_parts).
     pub row_holders: Option<Arc<[NodeId]>>,
 }
 
 impl SubspaceSettings {
+    /// Whether a member is in the committee, or the height has none.
+    pub fn is_sender(&self, origin: Origin) -> bool {
+        self.senders.as_ref().is_none_or(|senders| senders.binary_search(&origin).is_ok())
+    }
+
     /// Whether the last audits have taken a member's weight.
     pub fn is_suspected(&self, origin: Origin) -> bool {
         self.suspected.binary_search(&origin).is_ok()
@@ -80,6 +88,8 @@ pub struct SubspaceOutcome {
     pub weights: Vec<f32>,
     /// The members' momenta after this height. Only the newest outcome keeps them.
     pub momenta: Option<Arc<Momenta>>,
+    /// The committee of the height after next, if one is drawn.
+    pub committee: Option<Committee>,
 }
 
 impl SubspaceOutcome {
@@ -101,6 +111,7 @@ impl SubspaceOutcome {
             && self.momenta.as_ref().is_none_or(|momenta| {
                 momenta.is_plausible(roster_len, manifest.subspace.parameters)
             })
+            && self.committee.as_ref().is_none_or(|committee| committee.is_plausible(roster_len))
             && self.lengths.is_plausible()
             && self.audits.iter().all(Sample::is_plausible)
             && self.reputation.is_plausible(roster_len)

@@ -2,14 +2,16 @@
 
 use std::time::Instant;
 
-use anyhow::Result;
+use anyhow::{Result, ensure};
 use rumormill::model::objective::Scratch;
+use rumormill::run::manifest::Spsa;
 use rumormill::spsa::costly::{self, Budget, CallCost, ROWS_MIN};
-use rumormill::spsa::size::RoundPlan;
+use rumormill::spsa::size::{self, RoundPlan};
 use rumormill::spsa::width::Trials;
 use rumormill::subspace::learning_rate::StepChoice;
 
 use crate::config::busy::busy;
+use crate::config::defaults::ENDLESS;
 use crate::config::prepared::{Prepared, cores};
 
 /// Each size is timed this often, and the shortest time counts. The first call may also prepare the model.
@@ -25,6 +27,9 @@ impl Prepared {
         self.works()?;
         if costly::plan(&mut self.manifest, cost, budget, keeps_rows) {
             self.note_cost(cost);
+        } else if let Some(settings) = self.manifest.spsa.filter(|spsa| !spsa.fixed) {
+            let committee = size::is_cheap(&self.manifest, cost.record_s(0, settings.rows));
+            self.manifest.spsa = Some(Spsa { committee, ..settings });
         }
         Ok(())
     }
@@ -39,6 +44,19 @@ impl Prepared {
         let plan = RoundPlan::new(&self.manifest, self.manifest.founders.count(), None);
         let record_s = plan.map_or(0.0, |plan| cost.record_s(plan.table.probes(), plan.rows));
         self.measuring_s = record_s * cores() as f64;
+    }
+
+    /// Makes this run of a Rust loss one that lasts these `seconds`, as if the loss had this `cost`. It is for simulations.
+    ///
+    /// # Errors
+    /// Such a loss is not costly, or it shows no curvature.
+    pub fn pretend_cost(&mut self, cost: CallCost, seconds: f64) -> Result<()> {
+        self.manifest.spsa = Some(size::settings(&self.manifest, None, None));
+        let is_costly = costly::plan(&mut self.manifest, cost, Budget::Seconds(seconds), false);
+        ensure!(is_costly && self.calibrate_costly(StepChoice::Auto)?, "the loss is cheap or flat");
+        self.manifest.rounds = ENDLESS;
+        self.manifest.time_limit_ms = (1000.0 * seconds) as u64;
+        Ok(())
     }
 
     /// Times calls with few rows and with a quarter of a minibatch.

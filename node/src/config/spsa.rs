@@ -32,9 +32,12 @@ const ADAPTER_STEP_PER_DIRECTION: f64 = 0.0008;
 /// In a simulation on the hidden states of SST-2 and TREC, rates from 0.1 to 0.4 ended alike.
 const LINEAR_PROBE_STEP: f64 = 0.15;
 
-/// The most validation rows, and audits per 1000 records, of a run whose founders deal the rows.
-const PARTS_VALIDATION_ROWS: u32 = 128;
+/// The audits per 1000 records of a run whose founders deal the rows. Each passes another member's rows through the model.
 const PARTS_AUDITS: u16 = 20;
+
+/// Such founders draw each row this often together, in at least this number of rounds.
+const PARTS_EPOCHS: u64 = 3;
+const PARTS_ROUNDS_MIN: u64 = 160;
 
 /// A shorter record would not be clipped.
 pub(super) const PROBES_MIN: u16 = 8;
@@ -70,16 +73,26 @@ impl RunArgs {
         let has_parts = row_parts::parts(usize::MAX, run.task.population) > 1;
         let row_parts = has_parts && run.spec.is_linear_probe() && self.shards == Shards::Public;
         run.manifest.spsa = Some(Spsa { width, row_parts, ..settings });
-        if run.manifest.founders_deal_rows() {
-            // Each member passes these rows through the model, beside those of its part.
-            let manifest = &mut run.manifest;
-            manifest.validation_rows = manifest.validation_rows.min(PARTS_VALIDATION_ROWS);
-            if self.audits.is_none() {
-                manifest.subspace.audit_permille =
-                    manifest.subspace.audit_permille.min(PARTS_AUDITS);
-            }
+        if run.row_parts() > 1 {
+            self.fit_to_parts(run, settings.rows);
         }
         Ok(())
+    }
+
+    /// Spares founders that deal the rows most forward passes beyond their parts. A record has this number of `rows`.
+    fn fit_to_parts(&self, run: &mut Prepared, rows: u32) {
+        let drawn = u64::from(rows) * run.row_parts() as u64;
+        let manifest = &mut run.manifest;
+        if self.audits.is_none() {
+            manifest.subspace.audit_permille = manifest.subspace.audit_permille.min(PARTS_AUDITS);
+        }
+        let is_classifier = matches!(&run.spec, ModelSpec::Language(it) if !it.task.predicts());
+        if is_classifier && self.seconds.is_none() && self.rounds.is_none() {
+            // Its weight decay keeps the head from overfitting, so it needs no validation rows.
+            let epochs = PARTS_EPOCHS * run.task.population as u64 / drawn;
+            manifest.rounds = manifest.rounds.min(epochs.max(PARTS_ROUNDS_MIN));
+            manifest.validation_rows = 0;
+        }
     }
 
     /// Gives a run the plan for a costly loss, if it has one. This number of `nodes` take turns on this machine.

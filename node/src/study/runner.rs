@@ -219,6 +219,7 @@ fn share_all_directions(manifest: &mut Manifest) -> Result<()> {
     if let Some((spsa, probes)) = manifest.spsa.as_mut().zip(probes) {
         spsa.probes = u16::try_from(probes)?;
         spsa.fixed = true;
+        spsa.committee = false;
     }
     manifest.subspace.redundancy = u16::try_from(members)?;
     manifest.subspace.selection = Rule::Mean;

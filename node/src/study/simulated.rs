@@ -64,7 +64,7 @@ pub(super) fn run_with_outages(
     let round_s = STEP_S * f64::from(plan.prepared.manifest.local_steps());
     let limit = standstill_limit(&plan.args, &plan.topology, round_s, STANDSTILL_S);
     // A node that returns reads its log.
-    let mut network = started(plan, !outages.is_empty())?;
+    let mut network = network_with(plan, |network| network.keeps_logs = !outages.is_empty())?;
     Ok(follow(&mut network, &plan.honest(), Schedule::new(outages), limit, is_stopped))
 }
 
@@ -73,10 +73,14 @@ pub(super) fn run_with_outages(
 /// # Errors
 /// The plan has scripts, or its rows cannot be dealt to its nodes.
 pub fn network(plan: &LocalPlan) -> Result<Network> {
-    started(plan, false)
+    network_with(plan, |_| {})
 }
 
-fn started(plan: &LocalPlan, keeps_logs: bool) -> Result<Network> {
+/// Like [`network`], but `change` gets the network before its nodes start.
+///
+/// # Errors
+/// Those of [`network`].
+pub fn network_with(plan: &LocalPlan, change: impl FnOnce(&mut Network)) -> Result<Network> {
     let manifest = &plan.prepared.manifest;
     let mut configs = plan.configs(&Vec::from_iter((0..plan.topology.node_count()).map(id)));
     for config in &mut configs {
@@ -95,7 +99,7 @@ fn started(plan: &LocalPlan, keeps_logs: bool) -> Result<Network> {
         manifest.seed,
         trainer(plan)?,
     );
-    network.keeps_logs = keeps_logs;
+    network.keeps_logs = false;
     if let Some(row_s) = manifest.spsa.and(modelled_row_s(&**plan.prepared.task.objective()?)) {
         for node in &mut network.nodes {
             node.pass_time = Time::from_secs_f64(row_s * f64::from(manifest.batch.div_ceil(4)));
@@ -113,6 +117,7 @@ fn started(plan: &LocalPlan, keeps_logs: bool) -> Result<Network> {
     for (&node, attack) in &plan.liars {
         sabotage(&mut network, node, attack.fault().kind);
     }
+    change(&mut network);
     network.start_all();
     for &node in &plan.abstaining {
         network.handle(node, Input::Follow(true));

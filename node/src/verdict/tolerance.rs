@@ -36,7 +36,7 @@ fn breaking(liars: &Liars) -> usize {
 
 /// Whether faults or dead edges can keep an honest node from the end of a run.
 pub(crate) fn can_stall(manifest: &Manifest, topology: &Topology, liars: &Liars) -> bool {
-    breaking(liars) > manifest.faulty_of(topology.node_count())
+    breaking(liars) > manifest.faulty_of(topology.node_count().min(manifest.voters_max()))
         || parts_without(topology, |node| breaks_protocol(liars, node)) > 1
 }
 

@@ -75,7 +75,7 @@ mod tests {
     use super::*;
 
     fn founded(founders: u16) -> Run {
-        Run(Voters::new((0..founders).map(Origin)), VoteRule { lasts: false, ..RULE })
+        Run(Voters::new((0..founders).map(Origin), usize::MAX), VoteRule { lasts: false, ..RULE })
     }
 
     /// If the second member is absent, the first one goes on. If the first one leaves, the second one takes over.

@@ -64,6 +64,16 @@ impl HeightSettings {
     pub(super) fn learning_rate_in(&self, round: u64) -> f64 {
         self.learning_rate * self.subspace().schedule.factor(Round(round))
     }
+
+    /// The number of members whose records may count: those of the committee, or of the whole roster.
+    pub(super) fn sender_count(&self) -> usize {
+        self.subspace().senders.as_ref().map_or(self.roster_len, Vec::len)
+    }
+
+    /// The members that are expected to send, in order.
+    pub(super) fn working(&self) -> &[Origin] {
+        self.subspace().senders.as_deref().unwrap_or(&self.active)
+    }
 }
 
 /// What later heights need to know of a certified one.

@@ -113,6 +113,7 @@ impl Intake<'_> {
         let mut records = 0;
         match inserted {
             Inserted::Extended(_) => {
+                self.stats.statements += 1;
                 let limits = settings.limits;
                 let segment = ledger.segment(origin).expect("just extended");
                 let all = segment.records(limits);
@@ -157,6 +158,7 @@ impl Intake<'_> {
         if !matches!(inserted, Some(Inserted::Extended(_))) {
             return None;
         }
+        self.stats.statements += 1;
         let (mut last, mut records) = (None, 0);
         for (within, byte) in recent {
             records += u64::from(Some(byte) != rules.shape.abstention);
@@ -271,6 +273,7 @@ impl Intake<'_> {
                 continue;
             }
             let Some(id) = self.state.roster().id(origin) else { return false };
+            self.stats.statements += 1;
             self.stats.signatures += u64::from(!are_checked);
             if !are_checked && !question.is_signed(rules.scheme, id, &ballot) {
                 return false;

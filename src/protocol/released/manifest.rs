@@ -215,9 +215,9 @@ impl Manifest {
         );
         require!(
             version > RATINGS_VERSION
-                || self.spsa.is_none_or(|it| it.costly.is_none() && !it.row_parts),
+                || self.spsa.is_none_or(|it| it.costly.is_none() && !it.row_parts && !it.committee),
             "version",
-            "must be above {RATINGS_VERSION} for spsa.costly and spsa.row_parts"
+            "must be above {RATINGS_VERSION} for spsa.committee, spsa.costly and spsa.row_parts"
         );
         let has_guests = matches!(self.founders, Founders::Minimum(2..));
         require!(

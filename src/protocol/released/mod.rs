@@ -20,8 +20,13 @@ use crate::run::manifest::{
 };
 use crate::run::ruleset::{Ruleset, SparseRuleset, SubspaceRuleset};
 
-const RELEASE_0_7: Ruleset =
-    Ruleset { awaited_members: false, signed_results: false, momenta: false, ..Ruleset::PRESENT };
+const RELEASE_0_7: Ruleset = Ruleset {
+    awaited_members: false,
+    signed_results: false,
+    momenta: false,
+    capped_voters: false,
+    ..Ruleset::PRESENT
+};
 
 const RELEASE_0_6: Ruleset = Ruleset {
     target_ranges: false,

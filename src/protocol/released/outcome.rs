@@ -55,6 +55,9 @@ const REJECTED: f64 = -11.0;
 /// The section with the members' weights and momenta, from protocol 25 on.
 const MOMENTA: f64 = -12.0;
 
+/// The section with the committee, from protocol 25 on.
+const COMMITTEE: f64 = -13.0;
+
 /// The fields of the sparse method that protocol 20 has. All its records are references.
 struct Sparse20<T>(T);
 
@@ -213,6 +216,9 @@ impl Encode for HeightOutcome {
         if !first.weights.is_empty() {
             (MOMENTA, &first.weights, &first.momenta).encode(encoder)?;
         }
+        if first.committee.is_some() {
+            (COMMITTEE, &first.committee).encode(encoder)?;
+        }
         (first.lengths.squares, &first.audits, &self.distrusted, &first.reputation).encode(encoder)
     }
 }
@@ -280,6 +286,9 @@ impl<Context> Decode<Context> for HeightOutcome {
         }
         if next == MOMENTA {
             (first.weights, first.momenta, next) = Decode::decode(decoder)?;
+        }
+        if next == COMMITTEE {
+            (first.committee, next) = Decode::decode(decoder)?;
         }
         first.lengths.squares = next;
         (first.audits, distrusted, first.reputation) = Decode::decode(decoder)?;

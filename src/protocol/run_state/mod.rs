@@ -72,7 +72,10 @@ impl RunState {
             founding,
             equivocators: BTreeMap::new(),
             failed_audits: BTreeMap::new(),
-            voters: Voters::new(roster.ids().map(|(origin, _)| origin)),
+            voters: Voters::new(
+                roster.ids().map(|(origin, _)| origin),
+                rules.manifest.voters_max(),
+            ),
             outcomes: VecDeque::new(),
             roster: Arc::new(roster),
         }

@@ -378,7 +378,7 @@ impl Manifest {
     pub fn vote_rule(&self) -> VoteRule {
         let (trial, lapse) = (self.trial_s.into(), self.lapse_s.into());
         let (lasts, rests) = (self.ruleset().lasting_votes, self.ruleset().resting_votes);
-        VoteRule { trial, lapse, early: self.early_s.into(), lasts, rests }
+        VoteRule { trial, lapse, early: self.early_s.into(), lasts, rests, most: self.voters_max() }
     }
 
     /// The identity of the run: a hash over every field.

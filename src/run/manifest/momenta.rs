@@ -42,6 +42,11 @@ impl Manifest {
         self.momentum_len(0).is_some()
     }
 
+    /// Whether the momenta of this number of members would fit.
+    pub fn has_room_for_momenta(&self, members: usize) -> bool {
+        momenta_fit(members, self.subspace.parameters)
+    }
+
     /// Whether the run has SPSA and momenta, and so compares members by [their cosines](crate::aggregation::Cosines).
     pub fn has_cosines(&self) -> bool {
         self.has_spsa_defense() && self.has_momenta()
@@ -50,7 +55,7 @@ impl Manifest {
     /// The length of each member's momentum in a height with this number of members. `None` if it has no momenta.
     pub fn momentum_len(&self, members: usize) -> Option<usize> {
         let parameters = self.subspace.parameters;
-        let fits = momenta_fit(members.max(self.founders.count()), parameters);
+        let fits = momenta_fit(self.senders_of(members.max(self.founders.count())), parameters);
         let wants_them = self.has_spsa_defense() || self.has_unaudited_subspace();
         (fits && wants_them && self.ruleset().momenta).then_some(parameters as usize)
     }

@@ -6,6 +6,7 @@ use super::check::{ROWS_MAX, check_ranges, require};
 use super::{Manifest, ManifestError, MethodKind, is_default};
 use crate::aggregation::Rule;
 use crate::base::float::pow2_f64;
+use crate::spsa::committee::SEATS;
 
 /// The probes of the first rounds. The sizes of later ones follow the members' speed and links.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -20,6 +21,9 @@ pub struct Spsa {
     /// The width of probes.
     #[serde(default)]
     pub width: Width,
+    /// Whether only a [committee](crate::spsa::committee) sends records, if the run has more members than that.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub committee: bool,
     /// Whether each member draws only from [its part of the rows](crate::spsa::row_parts).
     #[serde(default, skip_serializing_if = "is_default")]
     pub row_parts: bool,
@@ -95,9 +99,19 @@ impl Manifest {
         self.spsa?.costly
     }
 
-    /// Whether the run has [parts of rows](crate::spsa::row_parts), and several founders to draw from them.
-    pub fn founders_deal_rows(&self) -> bool {
-        self.spsa.is_some_and(|spsa| spsa.row_parts) && self.founders.count() > 1
+    /// Whether the run draws a [committee](crate::spsa::committee), once it has enough members.
+    pub fn draws_senders(&self) -> bool {
+        self.spsa.is_some_and(|spsa| spsa.committee)
+    }
+
+    /// How many of this number of members send records in a height.
+    pub fn senders_of(&self, members: usize) -> usize {
+        if self.draws_senders() { members.min(SEATS) } else { members }
+    }
+
+    /// The most members that vote.
+    pub fn voters_max(&self) -> usize {
+        if self.spsa.is_some() && self.ruleset().capped_voters { SEATS } else { usize::MAX }
     }
 
     /// The width of the run's probes.

@@ -200,7 +200,9 @@ impl<T: Trainer> Simulation<T> {
     /// Schedules a result for the time when the node's CPU has finished it.
     pub(super) fn compute(&mut self, node: usize, passes: u64, result: Input) {
         let host = &mut self.nodes[node];
-        host.busy_until = host.busy_until.max(self.now) + Time(host.pass_time.0 * passes);
+        let took = Time(host.pass_time.0 * passes);
+        host.busy_until = host.busy_until.max(self.now).max(host.loop_until) + took;
+        host.worked = host.worked + took;
         let (due, life) = (host.busy_until, host.life);
         self.agenda.push(due, Happening::Measured { node, life, result });
     }
@@ -221,7 +223,9 @@ impl<T: Trainer> Simulation<T> {
     /// Sends a frame of `len` bytes over a link. It arrives as `input`.
     fn transmit(&mut self, node: usize, to: usize, len: usize, input: Input) {
         let open = self.links.carries(node, to);
-        let Some((arrival, twice)) = self.links.send(node, to, len, self.now, open) else { return };
+        // A frame leaves once the loop has done its work so far.
+        let sent = self.now.max(self.nodes[node].loop_until);
+        let Some((arrival, twice)) = self.links.send(node, to, len, sent, open) else { return };
         if twice {
             self.agenda.push(arrival, Happening::Deliver { to, input: input.clone() });
         }

@@ -76,8 +76,8 @@ impl Panel {
     fn add(&mut self, members: &[Origin], cosines: &[Vec<f64>]) {
         let origins = members.last().map_or(0, |last| last.index() + 1).max(self.opinions.len());
         self.opinions.resize(origins, Vec::new());
-        for row in &mut self.opinions {
-            row.resize(origins, 0.0);
+        for judge in members {
+            self.opinions[judge.index()].resize(origins, 0.0);
         }
         let places = || 0..members.len();
         let others = |place: usize| places().filter(move |other| *other != place);

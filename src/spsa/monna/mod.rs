@@ -188,6 +188,22 @@ impl Momenta {
         }
     }
 
+    /// The momenta and judgments of only these members, which are in order. All others keep just their cuts, so that a large
+    /// run remembers no more than its [committee](super::committee).
+    pub fn of_only(&self, members: &[Origin]) -> Momenta {
+        let mut kept = self.clone();
+        for (origin, deviation) in (0..).map(Origin).zip(&self.deviations) {
+            if *deviation != Deviation::default() && members.binary_search(&origin).is_err() {
+                let cuts = self.cuts.get(origin.index()).copied();
+                kept.forget(origin);
+                if let Some(cuts) = cuts {
+                    kept.cuts[origin.index()] = cuts;
+                }
+            }
+        }
+        kept
+    }
+
     /// Forgets the member at a place of the roster, because a new one takes it.
     pub fn forget(&mut self, place: Origin) {
         self.deviations.get_mut(place.index()).map(std::mem::take);

@@ -26,9 +26,10 @@ impl Defense {
     /// That of a run with these numbers of voters and of working members.
     pub(crate) fn new(manifest: &Manifest, voters: usize, working: usize) -> Defense {
         let by = defenses(manifest);
-        let updates = if by.is_empty() { 0 } else { manifest.faulty_of(working) };
+        let updates =
+            if by.is_empty() { 0 } else { manifest.faulty_of(manifest.senders_of(working)) };
         Defense {
-            votes: manifest.faulty_of(voters),
+            votes: manifest.faulty_of(voters.min(manifest.voters_max())),
             updates,
             by,
             is_bounded: manifest.is_black_box(),

@@ -226,8 +226,20 @@ fn is_lean(args: &LocalArgs) -> bool {
         && args.faulty.is_empty()
 }
 
-/// The graph that the arguments ask for.
+/// The graph of the flags, for nodes that share this machine's sockets.
 pub(crate) fn topology(args: &LocalArgs) -> Result<Topology> {
+    let topology = any_topology(args)?;
+    if topology.node_count() > NODES_MAX {
+        bail!(
+            "{} nodes are too many for one machine's sockets; at most {NODES_MAX}",
+            topology.node_count()
+        );
+    }
+    Ok(topology)
+}
+
+/// The graph that the arguments ask for.
+pub(super) fn any_topology(args: &LocalArgs) -> Result<Topology> {
     let topology = match &args.topology {
         Some(path) => {
             let topology = crate::config::topology::read(path, None)?;
@@ -264,12 +276,6 @@ pub(crate) fn topology(args: &LocalArgs) -> Result<Topology> {
         Some(path) => format!("topology {}", path.display()),
         None => format!("--family {}", family(args)),
     })?;
-    if topology.node_count() > NODES_MAX {
-        bail!(
-            "{} nodes are too many for one machine's sockets; at most {NODES_MAX}",
-            topology.node_count()
-        );
-    }
     Ok(topology)
 }
 

@@ -18,8 +18,8 @@ use rumormill_topology::Topology;
 use rumormill_topology::structure::smallest_cut;
 
 use super::args::{
-    AlgorithmName, LocalArgs, config, edge_shares, exchanges_per_round, gradients, method,
-    required, shares_of, topology,
+    AlgorithmName, LocalArgs, any_topology, config, edge_shares, exchanges_per_round, gradients,
+    method, required, shares_of,
 };
 use super::{links, own_rows};
 use crate::config::emulation::{Emulation, Impairment};
@@ -74,7 +74,7 @@ impl LocalPlan {
     ) -> Result<LocalPlan> {
         let command = LocalArgs::augment_args(Command::new("local").no_binary_name(true));
         let args = LocalArgs::from_arg_matches(&command.try_get_matches_from(flags)?)?;
-        let topology = topology(&args)?;
+        let topology = any_topology(&args)?;
         let founders = Founders::Members((0..topology.node_count()).map(id).collect());
         if sessions.is_empty() {
             LocalPlan::new(&args, &topology, founders)

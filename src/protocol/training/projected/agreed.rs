@@ -5,7 +5,7 @@ use std::sync::Arc;
 use super::records::{Records, weightless};
 use super::references::{self, Heard};
 use super::verdicts::{self, Audited};
-use super::{rating, spsa, weighing};
+use super::{drawing, rating, spsa, weighing};
 use crate::aggregation::{Cosines, Opposition, Reputation};
 use crate::base::id::{Height, Origin};
 use crate::consensus::ledger::{Ledger, SegmentLimits};
@@ -120,7 +120,9 @@ impl MethodRules for ProjectedRules {
             // Their records have no weight anyway, and even probes can repeat a single step.
             suspected.iter().for_each(|origin| pace.take_one_step(origin.index()));
         }
-        let duty = references::duty(manifest, state, height, &suspected);
+        let senders = drawing::senders(manifest, state, height, active);
+        let active = senders.as_deref().unwrap_or(active);
+        let duty = references::duty(manifest, state, height, &suspected, senders.as_deref());
         // While only the voters' records count, these must fill all slots.
         let has_only_voters = common
             .and_then(|outcome| outcome.attendance.as_ref())
@@ -157,6 +159,8 @@ impl MethodRules for ProjectedRules {
             let known = before.filter(|outcome| outcome.quotas.iter().any(|quota| *quota > 0));
             let known =
                 known.map(|outcome| outcome.quotas.get(origin.index()).copied().unwrap_or(0));
+            // One that has just got its seat has had no chance to.
+            let known = known.filter(|quota| *quota > 0 || senders.is_none());
             let most = assignment_len.min(known.map_or(first_quota, |quota| quota as usize));
             quotas[origin.index()] = most as u32;
         }
@@ -171,6 +175,7 @@ impl MethodRules for ProjectedRules {
             suspected,
             spsa,
             row_holders: spsa::row_holders(manifest, state, height, active),
+            senders,
             twins: match before {
                 Some(before) => before.search.as_deref().map(Search::twins),
                 None => Search::first(manifest).as_ref().map(Search::twins),
@@ -295,6 +300,7 @@ pub(super) fn conclude(
         weights: weighing.as_ref().map_or(Vec::new(), |weighing| weighing.weights.clone()),
         momenta: weighing.map(|weighing| weighing.momenta),
         reputation: reputation(manifest, records, updates),
+        committee: None,
     };
     let (exclusions, distrusted) = verdicts::judge(manifest, state, &mut own, rollback);
     let mut update = Vec::new();
@@ -302,10 +308,12 @@ pub(super) fn conclude(
     if let Some(search) = &search {
         update.extend(search.offset().flat_map(f64::to_le_bytes));
     }
+    let present = drawing::presence(records, &own.quotas);
+    own.committee = drawing::next(manifest, state, &present, &update);
     let outcome = HeightOutcome {
         habits: Vec::new(),
         height: settings.height,
-        present: own.quotas.iter().map(|quota| *quota > 0).collect(),
+        present,
         learning_rate_next: match (rollback, search) {
             (Some(_), _) => learning_rate_max,
             (_, Some(search)) => search.rate().clamp(LEARNING_RATE_MIN, LEARNING_RATE_MAX),
@@ -470,10 +478,14 @@ fn reputation(
 ) -> Reputation {
     let before = records.state.last().map(HeightOutcome::subspace);
     let mut reputation = before.map(|own| own.reputation.clone()).unwrap_or_default();
+    if records.settings.subspace().senders.is_some() {
+        let rests = |index: usize| !records.settings.subspace().is_sender(Origin(index as u16));
+        reputation.forget_agreement(rests);
+    }
     let weightless = weightless(records.state, records.settings);
     let counts = |index: usize| weightless.binary_search(&Origin(index as u16)).is_err();
     for (_, update) in updates.iter().filter(|(_, update)| !update.trust.is_empty()) {
-        let faulty = manifest.faulty_of(records.settings.roster_len);
+        let faulty = manifest.faulty_of(records.settings.sender_count());
         if manifest.has_cosines() {
             Cosines::remember(&mut reputation, &update.trust, faulty);
         } else if manifest.has_spsa_defense() {

@@ -79,7 +79,9 @@ impl Awaiting {
     ) -> impl Iterator<Item = Origin> + 'a {
         let settings = deciding.settings(height);
         let is_member = move |origin: &Origin| {
-            settings.is_some_and(|it| deciding.state().has_member(*origin, it))
+            settings.is_some_and(|it| {
+                deciding.state().has_member(*origin, it) && it.subspace().is_sender(*origin)
+            })
         };
         self.members.iter().copied().filter(is_member)
     }
@@ -101,6 +103,7 @@ impl Awaiting {
         let weightless = weightless(state, newest);
         let rejected = rejected_before(state, deciding.certified(), 1);
         members.retain(|origin| !weightless.contains(origin) && !rejected.contains(origin));
+        members.retain(|origin| open.iter().any(|it| it.subspace().is_sender(*origin)));
         self.members = members;
         self.certified = Some(deciding.certified());
     }
@@ -136,8 +139,9 @@ impl ProjectedTraining {
             DataMode::Public => prober.mean_record_s(),
         };
         let own_s = record_s.map(|record_s| record_s + clock_wait_s);
-        // A follower times nothing.
-        let round_s = own_s.or(run.follows.then_some(self.closing.pace_s).flatten());
+        // A follower times nothing, and neither does a member before its first turn.
+        let is_untimed = run.follows || self.worker.rests;
+        let round_s = own_s.or(is_untimed.then_some(self.closing.pace_s).flatten());
         awaiting.round_s = round_s.map(|round_s| round_s.max(exchange_s));
         awaiting.own_distance_s = links.shortest_s.min(DISTANCE_MAX_S);
         let is_awaited = |origin: Origin| awaiting.members.binary_search(&origin).is_ok();

@@ -8,7 +8,8 @@
 //! slow members. `weighing` keeps the members' momenta. `audits` repeats the assignments of others, and `rating`
 //! probes along their records.
 //! `ending` has this node's part in an early end. `agreed` and `verdicts` have what all nodes conclude from the `records` of a height.
-//! `references` says which records count while members are away. `searching` adapts the probes of a black box, and `freshness`
+//! `references` says which records count while members are away, and `drawing` who sends in a large run.
+//! `searching` adapts the probes of a black box, and `freshness`
 //! lets them begin at the newest point.
 
 mod agreed;
@@ -16,6 +17,7 @@ mod audits;
 mod awaiting;
 mod closing;
 mod completing;
+mod drawing;
 mod ending;
 mod freshness;
 mod own;

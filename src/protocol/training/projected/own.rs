@@ -1,10 +1,10 @@
 //! This node's own records, from the first measurement to the signature.
 
-use super::ProjectedTraining;
 use super::audits::AuditPlan;
 use super::records::OwnRecords;
 use super::verdicts::AUDIT_LAG;
 use super::worker::Job;
+use super::{ProjectedTraining, drawing};
 use crate::base::id::{NodeId, Origin};
 use crate::base::keys::Signature;
 use crate::base::time::Time;
@@ -102,7 +102,7 @@ impl ProjectedTraining {
         let has_left = !self.worker.is_on || self.worker.round >= end;
         let closed = has_left && !self.is_measuring_before(run, end);
         let is_convicted = deciding.ledger(height)?.evidence().contains_key(&origin);
-        if self.is_frozen(deciding, height) || is_convicted {
+        if self.is_frozen(deciding, height) || is_convicted || drawing::rests(settings, origin) {
             return None;
         }
         if closed {

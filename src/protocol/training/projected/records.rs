@@ -99,9 +99,16 @@ impl<'a> Records<'a> {
         own.or_else(|| Some(self.ledger.segment(origin)?.tag.into()))
     }
 
-    /// The bytes of a round by member, without the excluded ones.
+    /// The members whose records may count, in order.
+    fn senders(self) -> impl Iterator<Item = Origin> {
+        let drawn = self.settings.subspace().senders.as_deref();
+        let origin = move |place: usize| drawn.map_or(Origin(place as u16), |drawn| drawn[place]);
+        (0..self.settings.sender_count()).map(origin)
+    }
+
+    /// The bytes of a round by member, without the excluded ones and those outside the committee.
     pub(super) fn parts(self, within: usize) -> impl Iterator<Item = (Origin, &'a [u8])> {
-        let origins = (0..self.settings.roster_len as u16).map(Origin);
+        let origins = self.senders();
         let counted =
             origins.filter(move |&origin| !self.state.is_excluded(origin, self.settings.height));
         counted.map(move |origin| (origin, self.part(within, origin)))
@@ -119,8 +126,7 @@ impl<'a> Records<'a> {
     /// `counts`. It may be empty.
     pub(super) fn reports(self, counts: impl Fn(Origin) -> bool) -> impl Iterator<Item = &'a [u8]> {
         let weightless = weightless(self.state, self.settings);
-        let origins =
-            (0..self.settings.roster_len as u16).map(Origin).filter(move |origin| counts(*origin));
+        let origins = self.senders().filter(move |origin| counts(*origin));
         let origins = origins.filter(move |origin| weightless.binary_search(origin).is_err());
         origins.filter_map(move |origin| self.report(origin))
     }
@@ -183,6 +189,7 @@ impl<'a> Records<'a> {
         let settings = self.settings;
         let is_open = |origin: Origin| {
             !self.state.is_excluded(origin, settings.height)
+                && settings.subspace().is_sender(origin)
                 && (!rules.manifest.ruleset().subspace.repeated_audits
                     || self.is_repeatable(origin, gradient))
         };

@@ -53,15 +53,22 @@ pub(super) fn rounds(manifest: &Manifest) -> u32 {
 }
 
 /// The members on duty in a height, without the `suspected` ones. `None` if no liar is tolerated among them.
+/// If `senders` are drawn, these are on duty. Few of them vote, so no voters stand in.
 pub(super) fn duty(
     manifest: &Manifest,
     state: &RunState,
     height: u64,
     suspected: &[Origin],
+    senders: Option<&[Origin]>,
 ) -> Option<Duty> {
     let mut members = Vec::from_iter((0..state.roster().len_at(Height(height)) as u16).map(Origin));
-    let voters = match state.before_last(height) {
-        Some(before) => {
+    let voters = match (senders, state.before_last(height)) {
+        (Some(senders), _) => {
+            members = senders.to_vec();
+            members.retain(|origin| suspected.binary_search(origin).is_err());
+            Vec::new()
+        }
+        (None, Some(before)) => {
             let known_members = &before.attendance.as_ref()?.members;
             members.retain(|origin| {
                 known_members.get(origin.index()).is_some_and(|own| own.worked_at.is_some())
@@ -69,7 +76,7 @@ pub(super) fn duty(
             });
             members.iter().copied().filter(|origin| known_members[origin.index()].votes).collect()
         }
-        None => Vec::new(),
+        (None, None) => Vec::new(),
     };
     Some(Duty { members, voters, tolerance: manifest.faulty })
         .filter(|duty| manifest.has_references() && duty.faulty() > 0)

@@ -313,7 +313,8 @@ impl ProjectedTraining {
         let mut excluded = weightless(deciding.state(), settings);
         // Among the remaining members, as many may lie as a roster of their number tolerates. Suspected members are not
         // among them. If a suspicion is wrong, there may be one Byzantine member more than that while it lasts.
-        let mut faulty = manifest.faulty_of(settings.roster_len.saturating_sub(excluded.len()));
+        let out = excluded.iter().filter(|origin| settings.subspace().is_sender(**origin)).count();
+        let mut faulty = manifest.faulty_of(settings.sender_count().saturating_sub(out));
         let heard = heard(manifest, settings, &window);
         match &heard {
             Heard::All => {}

@@ -27,7 +27,7 @@ pub(super) const HISTORY_PATIENCE: u32 = 12;
 /// Who probes which slots in a round of the height with these settings.
 pub(super) fn deal(run: &Run, settings: &HeightSettings, plan: RoundPlan, round: u64) -> Deal {
     let draws = run.rules.manifest.draws();
-    Deal::new(plan.table, &draws, Round(round), settings.roster_len, &settings.active)
+    Deal::new(plan.table, &draws, Round(round), settings.roster_len, settings.working())
 }
 
 /// A member keeps its part of the rows while its records have counted in one of this number of heights.

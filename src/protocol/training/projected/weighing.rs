@@ -1,6 +1,7 @@
 //! Connects [`crate::spsa::monna`] to the records of a decided height, and to its outcome.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
 use super::ProjectedTraining;
 use super::rating::{self, NOTABLE_PART, rejected_so_far};
@@ -66,7 +67,7 @@ pub(super) fn follows_large_cut(state: &RunState, settings: &HeightSettings) -> 
         let weights = outcome.map_or(&[][..], |outcome| &outcome.subspace().weights);
         weights.iter().map(|weight| 1.0 - weight).sum::<f32>()
     };
-    let notable = settings.active.len().max(1) as f32 / NOTABLE_PART as f32;
+    let notable = settings.working().len().max(1) as f32 / NOTABLE_PART as f32;
     // A report has the loss of the model two heights back, and weights count one height later.
     [3, 4].into_iter().any(|back| cut(back) - cut(back + 1) >= notable)
 }
@@ -92,8 +93,11 @@ impl ProjectedTraining {
         let faulty = on_duty.max(manifest.faulty_of(sent.senders()));
         let before = deciding.state().last().and_then(|last| last.subspace().momenta.clone());
         let parts = manifest.subspace.overrides.parts;
-        let mut weighing =
-            before.unwrap_or_default().weigh(&sent, settings.roster_len, faulty, parts);
+        let mut before = before.unwrap_or_default();
+        if let Some(senders) = &settings.subspace().senders {
+            before = Arc::new(before.of_only(senders));
+        }
+        let mut weighing = before.weigh(&sent, settings.roster_len, faulty, parts);
         if parts.ratings {
             weighing
                 .rejected

@@ -5,7 +5,7 @@
 
 use super::agreed::{lengths_after, with_update};
 use super::freshness::Wait;
-use super::{ProjectedTraining, subspace, weighing};
+use super::{ProjectedTraining, drawing, subspace, weighing};
 use crate::base::clock::PoissonClock;
 use crate::base::id::Round;
 use crate::base::time::Time;
@@ -63,6 +63,8 @@ pub(super) struct Worker {
     pub(super) wait: Option<Wait>,
     /// Whether it measures at all.
     pub(super) is_on: bool,
+    /// Whether it was outside the committee in the last height that it has looked at.
+    pub(super) rests: bool,
     /// What it waits for.
     pub(super) stalled: Option<String>,
 }
@@ -88,6 +90,7 @@ impl Worker {
             due: None,
             wait: None,
             is_on: true,
+            rests: false,
             stalled: None,
         }
     }
@@ -238,6 +241,9 @@ impl ProjectedTraining {
             let has_time = !self.is_overdue(run) && !run.follows;
             let is_between_records = has_time && self.worker.position == 0;
             let Some(settings) = deciding.settings(height) else {
+                if self.worker.rests {
+                    return Err(None);
+                }
                 // A node that waits for a certificate has time for ratings.
                 if is_between_records && let Some(rating) = self.next_rating(run, deciding, now) {
                     return Ok(Job::Rate(rating));
@@ -254,7 +260,8 @@ impl ProjectedTraining {
                 self.worker.keeping_up.sits_out(height)
                     || neighbors.have_certified(run, deciding, height)
             };
-            if self.awaiting.is_some() && is_in_vain() {
+            self.worker.rests = drawing::rests(settings, origin);
+            if self.worker.rests || (self.awaiting.is_some() && is_in_vain()) {
                 self.worker.enter(rules.first_round(height + 1));
                 continue;
             }
