@@ -375,7 +375,7 @@ mod tests {
         assert_eq!(window.correlation(0, 1), 1.0);
         assert_eq!(window.correlation(1, 2), 0.0);
         assert_eq!(window.members(), [0, 1, 2]);
-        assert_eq!(window.slots[2], 1.0 + 0.81);
+        assert_eq!(window.shared(0, 2), 1.0 + 0.81);
     }
 
     #[test]

@@ -12,9 +12,7 @@ use bincode::{Decode, Encode};
 
 use crate::base::id::{Origin, RunId};
 use crate::base::sample::KeyedRng;
-
-/// The size of a committee, and the most voters. The defense is measured up to this number of members.
-pub const SEATS: usize = 40;
+use crate::run::manifest::SEATS;
 
 /// The heights for which a member usually keeps its seat.
 const TERM: usize = 4;
@@ -55,10 +53,6 @@ impl Committee {
         next.fill(&order);
         if next.seats.len() < SEATS {
             next.has_served.fill(false);
-            // Those that sit now would otherwise wait for their next turn less than the others.
-            for member in &next.seats {
-                next.has_served[member.index()] = true;
-            }
             next.fill(&order);
         }
         Some(next)
@@ -67,7 +61,8 @@ impl Committee {
     /// Gives the free seats to the first members in this `order` that have not had their turn.
     fn fill(&mut self, order: &[Origin]) {
         for member in order {
-            if self.seats.len() < SEATS && !self.has_served[member.index()] {
+            let is_due = !self.has_served[member.index()] && !self.seats.contains(member);
+            if self.seats.len() < SEATS && is_due {
                 self.has_served[member.index()] = true;
                 self.seats.push(*member);
             }
@@ -83,7 +78,7 @@ impl Committee {
     pub fn is_plausible(&self, roster_len: usize) -> bool {
         self.seats.len() <= SEATS
             && self.has_served.len() <= roster_len
-            && self.seats.iter().all(|member| self.has_served.get(member.index()) == Some(&true))
+            && self.seats.iter().all(|member| member.index() < self.has_served.len())
     }
 }
 

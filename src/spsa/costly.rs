@@ -15,7 +15,6 @@
 
 use super::size::{ROUND_S, RoundPlan};
 use crate::run::manifest::{Costly, Manifest, Spsa};
-use crate::subspace::learning_rate::Distance;
 
 /// A loss is costly if a usual record takes longer than this, in seconds, or if the run has no time for this number of them.
 const RECORD_S_MAX: f64 = 0.5;
@@ -100,10 +99,19 @@ impl CallCost {
 pub enum Budget {
     /// As many seconds as these. The run's time limit will end it.
     Seconds(f64),
+    /// As many, or more if the shortest records would leave too few rounds.
+    AtLeastSeconds(f64),
     /// The manifest's rounds, each as long as a usual one.
     Rounds,
     /// As long as the manifest's usual rounds would take, in any number of rounds.
     Work,
+}
+
+impl Budget {
+    /// Whether a time limit ends the run.
+    pub fn is_time(self) -> bool {
+        matches!(self, Budget::Seconds(_) | Budget::AtLeastSeconds(_))
+    }
 }
 
 /// Gives a new run of SPSA the records and heights that suit a loss of this `cost`, if that is costly.
@@ -114,20 +122,23 @@ pub fn plan(manifest: &mut Manifest, cost: CallCost, budget: Budget, keeps_rows:
         return false;
     };
     let usual_s = cost.record_s(usual.table.probes(), usual.rows);
-    let all_s = match budget {
-        Budget::Seconds(seconds) => seconds,
-        Budget::Rounds | Budget::Work => manifest.rounds as f64 * usual_s,
-    };
-    let is_short = matches!(budget, Budget::Seconds(_)) && all_s < RECORDS_MIN * usual_s;
-    if usual_s < RECORD_S_MAX && !is_short {
-        return false;
-    }
     let keeps_rows = keeps_rows || settings.fixed;
     let most_rows = manifest.batch.div_ceil(4).max(ROWS_MIN).min(manifest.batch);
     let best_rows = if keeps_rows { settings.rows } else { cost.best_rows(most_rows) };
+    let all_s = match budget {
+        Budget::Seconds(seconds) => seconds,
+        Budget::AtLeastSeconds(seconds) => {
+            seconds.max(ROUNDS_MIN * cost.record_s(PROBES_MIN as usize, best_rows))
+        }
+        Budget::Rounds | Budget::Work => manifest.rounds as f64 * usual_s,
+    };
+    let is_short = budget.is_time() && all_s < RECORDS_MIN * usual_s;
+    if usual_s < RECORD_S_MAX && !is_short {
+        return false;
+    }
     let record_s = match budget {
         Budget::Rounds => usual_s,
-        Budget::Seconds(_) | Budget::Work => record_s(cost.of(best_rows), members, all_s, usual_s),
+        _ => record_s(cost.of(best_rows), members, all_s, usual_s),
     };
     let probes = match settings.fixed {
         true => settings.probes,
@@ -146,7 +157,7 @@ pub fn plan(manifest: &mut Manifest, cost: CallCost, budget: Budget, keeps_rows:
     let record_s = cost.record_s(dealt, rows);
     let rounds = match budget {
         Budget::Rounds => manifest.rounds,
-        Budget::Seconds(_) | Budget::Work => ((all_s / record_s) as u64).max(1),
+        _ => ((all_s / record_s) as u64).max(1),
     };
     if let Budget::Work = budget {
         manifest.rounds = rounds;
@@ -206,20 +217,22 @@ pub struct Progress {
     pub directions: usize,
     /// The sum of the updates' squared lengths.
     pub squares: f64,
-    /// The model's distance from the base model.
-    pub distance: Distance,
+    /// The model's distance from the base model, per parameter.
+    pub distance: f64,
+    /// The number of parameters on which that was measured.
+    pub parameters: usize,
 }
 
 /// The learning rate that a member proposes. `None` if the run's loss is not costly.
 pub fn learning_rate(manifest: &Manifest, progress: Progress) -> Option<f64> {
-    let Progress { closed, rounds, directions, squares, distance } = progress;
+    let Progress { closed, rounds, directions, squares, distance, parameters } = progress;
     let [planned_directions, planned_rounds] = planned(manifest)?;
     let first_walk = manifest.first_learning_rate() * (planned_rounds / planned_directions).sqrt();
-    let parameters = distance.parameters as f64;
+    let parameters = parameters as f64;
     // The part of an update's square that lies along the gradient.
     let known = (directions as f64 / parameters).min(1.0);
     let by_chance = squares * (1.0 - known) * (1.0 + DEVIATIONS * (2.0 / parameters).sqrt());
-    let exact_distance = ((distance.rms.powi(2) - by_chance).max(0.0) / known).sqrt();
+    let exact_distance = ((distance.powi(2) - by_chance).max(0.0) / known).sqrt();
     let walk = first_walk.max(WALK_OF_DISTANCE * exact_distance);
     let farthest = HORIZON_ROUNDS.max(HORIZON_FACTOR * closed);
     let horizon = rounds.map_or(planned_rounds, |rounds| rounds.min(farthest) as f64);

@@ -10,10 +10,9 @@
 
 use bincode::{Decode, Encode};
 
-use super::committee::SEATS;
 use super::deal::Table;
 use crate::model::objective::Objective;
-use crate::run::manifest::{Manifest, Spsa};
+use crate::run::manifest::{Manifest, SEATS, Spsa};
 
 /// How long a member computes in a round, in seconds. Its other work then takes a few percent.
 pub(super) const ROUND_S: f64 = 0.05;

@@ -1,6 +1,8 @@
 //! What runs of `rumormill local` learn. Time is simulated and keys are fixed, so each bound has one
 //! outcome. Tests with real nodes make the same claims through [`usually`](crate::support::usually).
 
+mod committee;
+mod costly;
 mod loss;
 mod members;
 mod momenta;

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use rumormill::base::sample::KeyedRng;
 use rumormill::base::time::Time;
 use rumormill::model::objective::{
     BatchedProbes, Evaluation, Objective, Scratch, Split, TensorSpec,
@@ -29,6 +30,7 @@ pub(super) fn by_released_rules(flags: &str) -> LocalPlan {
     let mut plan = plan(flags);
     plan.prepared.manifest.version = RATINGS_VERSION;
     plan.prepared.manifest.balance = None;
+    plan.prepared.manifest.spsa.as_mut().unwrap().committee = false;
     plan
 }
 
@@ -223,5 +225,33 @@ fn members_that_crash_catch_up_with_each_rule() {
             network.plan(Time::from_millis(5_000), Action::Start(2));
         });
         assert!(accuracy(&network) > 0.78, "{rule}: {}", accuracy(&network));
+    }
+}
+
+/// A table like scikit-learn's diabetes: few rows, correlated columns, and a target that is half noise.
+fn small_regression() -> Home {
+    let mut rng = KeyedRng::from_seed("small regression", 1, 0);
+    let mut table = String::from("a,b,c,d,e,f,g,h,i,j,target\n");
+    for _ in 0..440 {
+        let common = rng.unit_f64();
+        let columns = [(); 10].map(|()| 2.0 * common + rng.unit_f64());
+        let signal = 3.0 * (columns[0] - columns[1]) + 2.0 * columns[2] - columns[3];
+        let target = signal + 4.0 * rng.unit_f64();
+        table += &format!("{},{target}\n", columns.map(|value| value.to_string()).join(","));
+    }
+    let home = Home::new();
+    std::fs::write(home.path("small.csv"), table).unwrap();
+    home
+}
+
+#[test]
+#[ignore = "longer: takes a few seconds"]
+fn a_tiny_regression_is_learned_as_well_as_by_backward_passes() {
+    let home = small_regression();
+    for seed in 1..=2 {
+        let flags = format!("--nodes 4 --data small.csv --model linear --seed {seed}");
+        let usual = simulate(&home, &flags).accuracy;
+        let spsa = simulate(&home, &format!("{flags} --method spsa")).accuracy;
+        assert!(usual > 0.4 && spsa > usual - 0.015, "{spsa} {usual}");
     }
 }

@@ -33,6 +33,12 @@ struct Args {
     /// The accuracy whose time is reported
     #[arg(long, default_value_t = 0.95)]
     target: f64,
+    /// End a run once it has that accuracy
+    #[arg(long)]
+    stop: bool,
+    /// The microseconds of a probe of a cheap loss. The default is that of the digits on a real core
+    #[arg(long, default_value_t = 0.7)]
+    probe_us: f64,
     /// Let all members send and vote, however many they are
     #[arg(long)]
     no_committee: bool,
@@ -66,11 +72,15 @@ fn network(args: &Args, costly: Option<&Arc<Softmax>>, seed: u64) -> Result<(Net
         settings.committee = false;
     }
     let rows = plan.prepared.manifest.batch.div_ceil(4);
+    let probe_s = match costly {
+        Some(_) => f64::from(rows) * args.row_ms / 1e3,
+        None => args.probe_us / 1e6,
+    };
     let network = simulated::network_with(&plan, |network| {
         network.charges = Some(Charges::MEASURED);
         network.passes_frames = true;
-        for node in network.nodes.iter_mut().filter(|_| costly.is_some()) {
-            node.pass_time = Time::from_secs_f64(f64::from(rows) * args.row_ms / 1000.0);
+        for node in &mut network.nodes {
+            node.pass_time = Time::from_secs_f64(probe_s);
         }
     })?;
     Ok((network, plan.honest().len()))
@@ -108,11 +118,14 @@ fn run(args: &Args, costly: Option<&Arc<Softmax>>, seed: u64) -> Result<String> 
             && accuracy(&network) >= args.target
         {
             reached = format!("{:.2}", until.as_secs_f64());
+            if args.stop {
+                break;
+            }
         }
     }
     let is_identical =
         (0..honest).all(|node| network.trainer.state(node) == network.trainer.state(0));
-    ensure!(is_identical, "the models differ");
+    ensure!(is_identical || args.stop, "the models differ");
     let rounds = network.protocol(0).training().round().0;
     let per_round = |count: fn(Stats) -> u64| {
         let all: u64 = (0..honest).map(|node| count(network.protocol(node).stats())).sum();

@@ -149,11 +149,21 @@ enum TensorValues {
     Trained(usize),
     /// The values were computed from the state.
     Computed(Vec<f32>),
+    /// The values are those of a matrix plus its adapter's. They are computed when they are written.
+    Merged(Adapted),
+}
+
+/// A matrix with an adapter. The numbers are those of the state's tensors.
+struct Adapted {
+    /// `None` if the matrix is the folder's.
+    matrix: Option<usize>,
+    down: usize,
+    up: usize,
 }
 
 /// Writes the whole model as one safetensors file. The folder's tensors keep their names, and the state's tensors
 /// replace the old ones. Adapters are merged into their matrices. A new `head` replaces that of the folder.
-/// Tensors of the folder and of the state are copied piece by piece, so they are never whole in memory.
+/// Tensors are copied piece by piece, and merged one at a time, so the model is never whole in memory.
 ///
 /// # Errors
 /// If the state does not belong to this folder's model, or the system cannot read or write.
@@ -176,7 +186,7 @@ pub fn export(
     let of_adapter = |tensor: &Tensor| tensor.name.strip_suffix(".lora_A.weight").map(String::from);
     let adapters: Vec<String> = state.layout().tensors().iter().filter_map(of_adapter).collect();
     for name in adapters {
-        merge(&name, folder, state, &mut all)?;
+        plan_merge(&name, &mut all);
     }
     // Python's libraries require the file's format.
     let mut about = BTreeMap::from([("format".to_owned(), "pt".to_owned())]);
@@ -208,7 +218,10 @@ pub fn export(
     };
     let announced: Vec<Announced> = order.iter().map(announced).collect();
     out.write_all(&header(&announced, &about))?;
-    for (name, Tuned { values, .. }) in order {
+    let write = |values: &[f32], out: &mut dyn Write| {
+        values.iter().try_for_each(|value| out.write_all(&value.to_le_bytes()))
+    };
+    for (name, Tuned { values, shape, .. }) in order {
         match values {
             TensorValues::Kept => {
                 folder.bytes_of(name, |bytes| Ok::<_, ExportError>(out.write_all(bytes)?))?
@@ -216,50 +229,57 @@ pub fn export(
             TensorValues::Trained(index) => {
                 state.weight_bytes(*index, |bytes| out.write_all(bytes))?
             }
-            TensorValues::Computed(values) => {
-                values.iter().try_for_each(|value| out.write_all(&value.to_le_bytes()))?;
+            TensorValues::Computed(values) => write(values, out)?,
+            TensorValues::Merged(adapted) => {
+                write(&adapted.merged(name, shape, folder, state)?, out)?;
             }
         }
     }
     Ok(())
 }
 
-/// Merges an adapter into its matrix.
-fn merge(
-    name: &str,
-    folder: &Folder,
-    state: &State,
-    all: &mut BTreeMap<String, Tuned>,
-) -> Result<(), ExportError> {
-    let mut part = |part: &str| match all.remove(&format!("{name}.{part}.weight")) {
-        Some(Tuned { shape, values: TensorValues::Trained(index), .. }) => {
-            Some((shape, values_of(state, index, None)))
-        }
+/// Replaces an adapter and its matrix with their sum.
+fn plan_merge(name: &str, all: &mut BTreeMap<String, Tuned>) {
+    let mut take = |part: &str| match all.remove(&format!("{name}.{part}")) {
+        Some(Tuned { shape, values: TensorValues::Trained(index), .. }) => Some((shape, index)),
         _ => None,
     };
-    let (Some((down_shape, down)), Some((up_shape, up))) = (part("lora_A"), part("lora_B")) else {
-        return Ok(());
+    let (Some((down_shape, down)), Some((up_shape, up))) =
+        (take("lora_A.weight"), take("lora_B.weight"))
+    else {
+        return;
     };
-    let (rank, inputs, outputs) = (down_shape[0], down_shape[1], up_shape[0]);
-    let matrix = format!("{name}.weight");
-    let shape = vec![outputs, inputs];
-    let mut values = match all.get(&matrix) {
-        Some(Tuned { values: TensorValues::Trained(index), .. }) => values_of(state, *index, None),
-        _ => {
-            let mut values = Vec::new();
-            folder.values(&matrix, &shape, &mut values)?;
-            values
+    let matrix = take("weight").map(|(_, index)| index);
+    let shape = vec![up_shape[0], down_shape[1]];
+    let values = TensorValues::Merged(Adapted { matrix, down, up });
+    all.insert(format!("{name}.weight"), Tuned { dtype: Dtype::F32, shape, values });
+}
+
+impl Adapted {
+    /// The values of the matrix with this `name` and `shape`, with those of its adapter added.
+    fn merged(
+        &self,
+        name: &str,
+        shape: &[usize],
+        folder: &Folder,
+        state: &State,
+    ) -> Result<Vec<f32>, FolderError> {
+        let mut values = Vec::new();
+        match self.matrix {
+            Some(index) => values = values_of(state, index, None),
+            None => folder.values(name, shape, &mut values)?,
         }
-    };
-    for (row, up) in values.chunks_exact_mut(inputs).zip(up.chunks_exact(rank)) {
-        for (factor, down) in up.iter().zip(down.chunks_exact(inputs)) {
-            let factor = factor * ADAPTER_SCALE as f32;
-            row.iter_mut().zip(down).for_each(|(value, down)| *value += factor * down);
+        let (down, up) = (values_of(state, self.down, None), values_of(state, self.up, None));
+        let inputs = shape[1];
+        let rank = down.len() / inputs;
+        for (row, up) in values.chunks_exact_mut(inputs).zip(up.chunks_exact(rank)) {
+            for (factor, down) in up.iter().zip(down.chunks_exact(inputs)) {
+                let factor = factor * ADAPTER_SCALE as f32;
+                row.iter_mut().zip(down).for_each(|(value, down)| *value += factor * down);
+            }
         }
+        Ok(values)
     }
-    let values = TensorValues::Computed(values);
-    all.insert(matrix, Tuned { dtype: Dtype::F32, shape, values });
-    Ok(())
 }
 
 /// The configuration and the tokenizer of a model of llama2.c as the files of a folder, with their names.

@@ -4,8 +4,9 @@ use rumormill::consensus::block::MODEL_EVERY;
 use rumormill::run::manifest::{Founders, Manifest, MethodKind};
 
 use crate::config::amount::Bytes;
+use crate::config::head_cost::HeadCost;
 use crate::config::node_settings::Participation;
-use crate::config::prepared::{Prepared, round_s};
+use crate::config::prepared::{Prepared, cores, round_s};
 use crate::console::span;
 
 /// Seconds of a day.
@@ -67,8 +68,10 @@ pub fn statement(run: &Prepared, limits: Limits) -> String {
     let written =
         copies * records + (model + WRITTEN_BESIDES) / f64::from(manifest.rounds_per_height);
     let sent = records + SENT_BESIDES;
-    let work_s = match run.spsa_cost(members) {
-        Some(cost) if run.spec.is_built_in() => cost.work_s,
+    let head = HeadCost::new(run, manifest.founders.count(), run.row_parts());
+    let work_s = match (&head, run.spsa_cost(members)) {
+        (Some(head), _) => head.round_s,
+        (None, Some(cost)) if run.spec.is_built_in() => cost.work_s,
         _ => steps * round_s(&run.spec, run.measuring_s, 1),
     };
     let rested_s = limits.written_per_day.map_or(0.0, |limit| written / limit * DAY_S);
@@ -76,12 +79,18 @@ pub fn statement(run: &Prepared, limits: Limits) -> String {
     let whole_s = (manifest.rounds_total() as f64 * pace_s)
         .min(manifest.time_limit_s().unwrap_or(f64::INFINITY));
     let rounds = whole_s.min(MONTH_S) / pace_s;
+    let cpu_s = match &head {
+        Some(head) => {
+            head.cpu_s(rounds).min(cores() as f64 * manifest.time_limit_s().unwrap_or(MONTH_S))
+        }
+        None => rounds * work_s.max(steps * run.measuring_s),
+    };
     let mut text = format!(
         "{} costs this machine roughly {} of traffic in each direction, {} of writes to its disk, and {} of CPU time",
         if whole_s < MONTH_S { "this whole run" } else { "a month of this run" },
         Bytes(rounds * sent),
         Bytes(rounds * written),
-        span((rounds * work_s.max(steps * run.measuring_s)).ceil()),
+        span(cpu_s.ceil()),
     );
     if let Some(limit) = limits.written_per_day.filter(|_| rested_s > work_s) {
         text += &format!(

@@ -16,7 +16,7 @@ use rumormill::subspace::learning_rate::StepChoice;
 
 use crate::config::gradient::GradientChoice;
 use crate::config::language::folder_bytes;
-use crate::config::prepared::Loaded;
+use crate::config::prepared::{Loaded, Prepared};
 use crate::config::run_args::RunArgs;
 
 /// Language models with more bytes get adapters of this rank. All their parameters would need hours.
@@ -281,7 +281,8 @@ pub(super) const LANGUAGE_S: f64 = 120.0;
 const LANGUAGE_GRADIENTS_MIN: f64 = 100.0;
 
 /// The time limit of a run in which a gradient of each member takes `gradient_s`.
-pub(super) fn time_limit_s(args: &RunArgs, spec: &ModelSpec, gradient_s: f64) -> Option<f64> {
-    let is_open = matches!(spec, ModelSpec::Language(_)) && args.rounds.is_none();
-    args.seconds.or(is_open.then(|| LANGUAGE_S.max(LANGUAGE_GRADIENTS_MIN * gradient_s)))
+pub(super) fn time_limit_s(args: &RunArgs, run: &Prepared, gradient_s: f64) -> Option<f64> {
+    let is_open = matches!(run.spec, ModelSpec::Language(_)) && args.rounds.is_none();
+    let gradients = run.manifest.costly().map_or(LANGUAGE_GRADIENTS_MIN, |it| it.rounds.into());
+    args.seconds.or(is_open.then(|| LANGUAGE_S.max(gradients * gradient_s)))
 }

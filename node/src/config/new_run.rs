@@ -47,6 +47,9 @@ const LAST_GRADIENTS: f64 = 4.0;
 /// A single timing that is shorter than this, in seconds, is too noisy for an announcement.
 const RETIMED_S: f64 = 0.1;
 
+/// The probes that are timed, if each is a pass through a language model.
+const TIMED_PROBES: usize = 8;
+
 impl RunArgs {
     /// Makes a run for these founders. `nodes` of its nodes share this machine, and measure by `choice`. Of them, `processes`
     /// have a process of their own. These load data and model again, which a time limit must include.
@@ -138,7 +141,7 @@ impl RunArgs {
             }
         }
         let gradient_s = round_s(&run.spec, run.measuring_s, nodes);
-        if let Some(limit_s) = defaults::time_limit_s(self, &run.spec, gradient_s) {
+        if let Some(limit_s) = defaults::time_limit_s(self, &run, gradient_s) {
             let all_s = *run.evaluation_s.insert(run.time_evaluation()?);
             let turns = processes.div_ceil(cores()) as f64;
             let again_s = turns * (loading_s + 2.0 * round_s(&run.spec, run.measuring_s, 1));
@@ -173,15 +176,19 @@ impl RunArgs {
         let trials = if choice == GradientChoice::Probe { choice } else { GradientChoice::Auto };
         let (gradient, _) = trials.decide(&**task.objective()?, manifest.batch as usize, 1)?;
         busy("measuring how fast this machine is", || self.measure(run, gradient))?;
-        self.shorten_costly_rounds(run, nodes);
         let gradient_s = round_s(&run.spec, run.measuring_s, nodes);
-        let limit_s = defaults::time_limit_s(self, &run.spec, gradient_s);
+        let limit_s = defaults::time_limit_s(self, run, gradient_s);
         if let Some(paced) = paced.filter(|_| gradient == Gradient::Backprop) {
             let fitting = limit_s.map_or(u64::MAX, |limit_s| (limit_s / gradient_s) as u64);
             take_local_steps(run, &paced, fitting)?;
         }
         let search_s = limit_s.map_or(f64::INFINITY, |limit_s| SEARCH_SHARE * limit_s);
-        let known_step = spsa::known_step(run).filter(|_| self.step == StepChoice::Auto);
+        let choice = match self.step {
+            StepChoice::Auto if run.spec.is_linear_probe() => {
+                StepChoice::Size(spsa::LINEAR_PROBE_STEP)
+            }
+            given => given,
+        };
         let mut range_test = range_test(run, gradient)?;
         // A trial has a forward pass more than a step.
         let trial_s = 1.4 * round_s(&run.spec, run.measuring_s, 1)
@@ -196,7 +203,7 @@ impl RunArgs {
         let (exponent, step) = busy("searching a learning rate", || {
             let exponent =
                 run.manifest.has_local_steps().then(|| range_test.scale_exponent(Round(0)));
-            let step = match known_step.map_or(self.step, StepChoice::Size) {
+            let step = match choice {
                 StepChoice::Size(size) => size,
                 StepChoice::Auto if searches || self.inputs.reward.is_some() => range_test
                     .step_with(|trial| {
@@ -331,8 +338,7 @@ impl RunArgs {
                 slots_per_round,
                 redundancy,
                 staleness: self.staleness.unwrap_or(template.subspace.staleness),
-                // So few rounds show too little of the way to the optimum.
-                step_auto: self.step == StepChoice::Auto && !spec.has_input_adapters(),
+                step_auto: self.step == StepChoice::Auto,
                 selection,
                 window: self.window,
                 audit_permille,
@@ -364,7 +370,7 @@ impl RunArgs {
             range_test = range_test.with_rows(batch);
         }
         if spsa::probes_whole_model(run) {
-            range_test = range_test.with_probes(spsa::PROBES_MIN.into());
+            range_test = range_test.with_probes(TIMED_PROBES);
         }
         // The first pass of a large model also prepares its weights. So only the second one, on other rows, tells how long a
         // round takes. Writing answers takes much longer than either.
@@ -427,6 +433,18 @@ impl Prepared {
         self.manifest.subspace.scale_exponent = exponent;
         self.manifest.set_first_learning_rate(step);
         Ok(self.manifest.check()?)
+    }
+
+    /// Measures the seconds of a record whose rows a linear head has kept.
+    pub(super) fn time_kept_rows(&self) -> Result<f64> {
+        let mut range_test = range_test(self, Gradient::Probe)?.with_rows(self.manifest.batch);
+        let mut time_s = |_| {
+            let started = Instant::now();
+            range_test.scale_exponent(Round(0));
+            started.elapsed().as_secs_f64()
+        };
+        let shortest_s = (0..3).map(&mut time_s).fold(f64::INFINITY, f64::min);
+        Ok(shortest_s * range_test.trials_per_gradient(&self.manifest))
     }
 
     /// Measures how long this machine needs for a gradient of a run that was made before.

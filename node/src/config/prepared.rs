@@ -13,6 +13,7 @@ use rumormill::model::params::State;
 use rumormill::run::failure::Baseline;
 use rumormill::run::manifest::{Manifest, PROBES};
 use rumormill::sparse::update::SENDERS_MAX;
+use rumormill::spsa::size::LinkTimes;
 
 use crate::config::busy::busy;
 use crate::config::inputs::Inputs;
@@ -119,7 +120,8 @@ impl Prepared {
 
     /// What SPSA costs each of this many nodes, which share this machine.
     pub(crate) fn spsa_cost(&self, nodes: usize) -> Option<SpsaCost> {
-        SpsaCost::new(&self.manifest, nodes, self.measuring_s, cores() as f64 / nodes as f64)
+        let cores = cores() as f64 / nodes as f64;
+        SpsaCost::new(&self.manifest, nodes, self.measuring_s, cores, LinkTimes::default())
     }
 
     /// About how long the run takes, within its time limit.

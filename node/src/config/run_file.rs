@@ -168,6 +168,7 @@ const RUN_COMMENTS: &[(&str, &str)] = &[
     (
         "spsa",
         "A member's most probes in the first rounds, their rows, whether all rounds keep that size, the binary logarithm of a probe's width, \
+         whether a `committee` of 40 sends, whether members deal the rows of a linear head (`row_parts`), \
          and for a `costly` loss the rounds for which the first learning rate is meant, and the rows that the guard watches.",
     ),
     ("guard", "Whether updates that make the loss far worse are rolled back."),

@@ -6,7 +6,7 @@ use rumormill::data::balance::{Balance, are_even, class_counts, have_large_tail}
 use rumormill::data::shard::Shards;
 use rumormill::model::direction::Basis;
 use rumormill::model::objective::{Goals, ModelSpec};
-use rumormill::run::manifest::{Manifest, Spsa, Width};
+use rumormill::run::manifest::{Manifest, SEATS, Spsa, Width};
 use rumormill::spsa::costly::Budget;
 use rumormill::spsa::row_parts;
 use rumormill::spsa::size::{self, RoundPlan};
@@ -14,23 +14,13 @@ use rumormill::spsa::width::Trials;
 
 use crate::config::busy::busy;
 use crate::config::defaults::{ENDLESS, LANGUAGE_S};
-use crate::config::prepared::{Prepared, round_s};
+use crate::config::prepared::Prepared;
 use crate::config::run_args::RunArgs;
 use crate::console::refuse_if;
 
-/// The defense and the learning rate need some heights to act.
-const ROUNDS_WANTED: f64 = 48.0;
-
-/// The probes of a record for adapters along the inputs. Half an hour then has about a hundred rounds.
-const ADAPTER_PROBES: u32 = 24;
-
-/// Their learning rate for each direction of a round. The signal and the noise of a run then depend
-/// only on the number of all its probes. The inputs are scaled, so it needs no trials.
-const ADAPTER_STEP_PER_DIRECTION: f64 = 0.0008;
-
 /// The first learning rate of a linear probe. Its features are standardized, so it needs no trials.
 /// In a simulation on the hidden states of SST-2 and TREC, rates from 0.1 to 0.4 ended alike.
-const LINEAR_PROBE_STEP: f64 = 0.15;
+pub(super) const LINEAR_PROBE_STEP: f64 = 0.15;
 
 /// The audits per 1000 records of a run whose founders deal the rows. Each passes another member's rows through the model.
 const PARTS_AUDITS: u16 = 20;
@@ -38,9 +28,6 @@ const PARTS_AUDITS: u16 = 20;
 /// Such founders draw each row this often together, in at least this number of rounds.
 const PARTS_EPOCHS: u64 = 3;
 const PARTS_ROUNDS_MIN: u64 = 160;
-
-/// A shorter record would not be clipped.
-pub(super) const PROBES_MIN: u16 = 8;
 
 impl RunArgs {
     /// Gives a new run the settings of SPSA.
@@ -59,9 +46,8 @@ impl RunArgs {
         let row_s = size::modelled_row_s(&**run.task.objective()?);
         // A linear probe's time goes into the hidden states of new rows. Fewer probes would only waste these.
         let all = run.spec.is_linear_probe().then(|| u16::try_from(slots).unwrap_or(u16::MAX));
-        let few = run.spec.has_input_adapters().then(|| slots.min(ADAPTER_PROBES) as u16);
-        run.manifest.spsa = Some(size::settings(&run.manifest, row_s, self.probes.or(all).or(few)));
-        if run.spec.is_users() {
+        run.manifest.spsa = Some(size::settings(&run.manifest, row_s, self.probes.or(all)));
+        if run.spec.is_users() || probes_whole_model(run) {
             self.plan_for_cost(run, nodes)?;
         }
         let settings = run.manifest.spsa.expect("it was set just now");
@@ -97,33 +83,25 @@ impl RunArgs {
 
     /// Gives a run the plan for a costly loss, if it has one. This number of `nodes` take turns on this machine.
     fn plan_for_cost(&self, run: &mut Prepared, nodes: usize) -> Result<()> {
+        let (is_language, predicts) = match &run.spec {
+            ModelSpec::Language(language) => (true, language.task.predicts()),
+            _ => (false, false),
+        };
         let budget = match (self.seconds, self.rounds) {
             (Some(seconds), _) => Budget::Seconds(seconds / nodes as f64),
             (None, Some(_)) => Budget::Rounds,
+            (None, None) if is_language => Budget::AtLeastSeconds(LANGUAGE_S / nodes as f64),
             (None, None) => Budget::Work,
         };
-        run.plan_for_cost(budget, self.batch.is_some())?;
-        if run.manifest.costly().is_some() && self.seconds.is_some() {
+        // A row of generated text has many predictions.
+        run.plan_for_cost(budget, self.batch.is_some() || predicts)?;
+        if run.manifest.costly().is_some() && budget.is_time() {
             run.manifest.rounds = ENDLESS;
         }
         if let Some(rounds) = self.rounds_per_height {
             run.manifest.rounds_per_height = rounds;
         }
         Ok(())
-    }
-
-    /// Gives the records of a measured run fewer probes, if its time would otherwise allow only a few updates.
-    pub(super) fn shorten_costly_rounds(&self, run: &mut Prepared, nodes: usize) {
-        let is_free = probes_whole_model(run) && self.rounds.is_none() && self.probes.is_none();
-        let Some(settings) = run.manifest.spsa.as_mut().filter(|_| is_free) else { return };
-        let rounds =
-            self.seconds.unwrap_or(LANGUAGE_S) / round_s(&run.spec, run.measuring_s, nodes);
-        if rounds < ROUNDS_WANTED {
-            let usual = f64::from(settings.probes);
-            settings.probes = ((usual * rounds / ROUNDS_WANTED) as u16).max(PROBES_MIN);
-            settings.fixed = true;
-            run.measuring_s *= f64::from(settings.probes) / usual;
-        }
     }
 }
 
@@ -148,16 +126,6 @@ pub(super) fn balance(run: &Prepared, founders: Option<Balance>) -> Result<Optio
     let is_needed = matches!(run.shards, Shards::Dirichlet(_))
         || !are_even(&class_counts(labels.iter().copied(), classes));
     Ok(is_needed.then(|| Balance::new(&Vec::from_iter(shards.iter().map(of_rows)))))
-}
-
-/// The first learning rate of a run that needs no trials for it.
-pub(super) fn known_step(run: &Prepared) -> Option<f64> {
-    if run.spec.is_linear_probe() {
-        return Some(LINEAR_PROBE_STEP);
-    }
-    let plan = RoundPlan::new(&run.manifest, run.manifest.founders.count(), None)?;
-    let step = ADAPTER_STEP_PER_DIRECTION * plan.table.directions() as f64;
-    run.spec.has_input_adapters().then_some(step.min(LINEAR_PROBE_STEP))
 }
 
 /// Whether each probe of a run is a pass through layers of a language model.
@@ -227,6 +195,9 @@ pub(super) fn statement(manifest: &Manifest) -> Option<String> {
     );
     if !manifest.spsa?.fixed {
         text += "; later rounds follow the members' speed and links";
+    }
+    if manifest.draws_senders() && manifest.founders.count() > SEATS {
+        text += &format!("; {SEATS} members send at a time, and all take turns");
     }
     if manifest.spsa?.row_parts {
         text += "; members deal the rows, so that each passes only its part through the model";

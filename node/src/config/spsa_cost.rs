@@ -49,6 +49,10 @@ const PAIR_MEMORY: usize = 2 << 10;
 pub(crate) struct SpsaCost {
     /// The seconds of one core per round.
     pub(crate) work_s: f64,
+    /// The part of these that goes into probes, which its cores share.
+    pub(crate) probing_s: f64,
+    /// The probes of all members in a round.
+    pub(crate) probes: usize,
     /// The bytes that it sends per round, on a ring.
     pub(crate) sent: f64,
     /// The bytes of memory for records and updates.
@@ -57,19 +61,22 @@ pub(crate) struct SpsaCost {
 
 impl SpsaCost {
     /// A core makes a founder's first record in `first_s` seconds, and each member has this number of
-    /// `cores`. `None` if the run has another method.
+    /// `cores`, and these `links`. `None` if the run has another method.
     pub(crate) fn new(
         manifest: &Manifest,
         members: usize,
         first_s: f64,
         cores: f64,
+        links: LinkTimes,
     ) -> Option<SpsaCost> {
         let first = RoundPlan::new(manifest, manifest.founders.count(), None)?.table.probes();
         let probe_s = first_s / first as f64;
         // A member takes its best times, in which it shares a core with at most one other.
         let probe = ProbeTimes { shortest_s: probe_s / cores.max(0.5), mean_s: probe_s / cores };
-        let size = RoundSize::proposed(probe, LinkTimes::default(), first);
+        let size = RoundSize::proposed(probe, links, first);
         let probes = RoundPlan::new(manifest, members, Some(size))?.table.probes();
+        let probing_s = PROBING_FACTOR * probe_s * probes as f64;
+        let members = manifest.senders_of(members);
         let bytes = members * probes;
         let protocol = EXCHANGES_WORK + MEMBER_WORK * members as f64 + BYTE_WORK * bytes as f64;
         let rounds = |heights: u64| {
@@ -78,7 +85,9 @@ impl SpsaCost {
         let update =
             SLOT_MEMORY * (manifest.subspace.slots_per_round as usize).min(bytes.max(PAGE_SLOTS));
         Some(SpsaCost {
-            work_s: PROBING_FACTOR * probe_s * probes as f64 + protocol * *SIGNATURE_S,
+            work_s: probing_s + protocol * *SIGNATURE_S,
+            probing_s,
+            probes: bytes,
             sent: RING_COPIES * (members - 1) as f64 * (probes as f64 + RECORD_OVERHEAD),
             memory: rounds(UPDATE_HEIGHTS + manifest.revocable()) * update
                 + rounds(RECORD_HEIGHTS) * bytes

@@ -14,6 +14,7 @@ use crate::config::gradient::GradientChoice;
 use crate::config::node_settings::NodeSettings;
 use crate::config::run_args::RunArgs;
 use crate::config::run_file::RunFile;
+use crate::config::worth::{self, Links};
 use crate::console::refuse_if;
 use crate::driver::{Command, Preparation, Remote, ScriptCommand};
 use crate::member::earlier_model::with_earlier_model;
@@ -114,6 +115,9 @@ pub(crate) fn create(args: &InitArgs, key: &Identity) -> Result<RunFile> {
     let mut prepared = run.prepare(Founders::Minimum(members(args)), 1, 1, GradientChoice::Auto)?;
     if prepared.manifest.guard && !prepared.manifest.has_scripts() {
         prepared.set_baseline(&prepared.evaluate_base(Split::Sample)?);
+    }
+    if let Some(worth) = worth::statement(&prepared, Links::default()) {
+        say!("{worth}");
     }
     // More members may come.
     if let Some(problem) = prepared

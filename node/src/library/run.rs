@@ -39,7 +39,7 @@ impl Run {
     ///
     /// In a round, each member probes for about 50 ms, and for longer if its loss or its links are
     /// slow. This function calls the loss up to about 6,000 times, to find the width of the probes
-    /// and a first learning rate.
+    /// and a first learning rate. A loss that takes more than a few milliseconds needs only some hundred calls.
     ///
     /// # Errors
     /// [`Error::Invalid`], [`Error::NotFinite`], [`Error::NotRepeatable`] or [`Error::Panicked`].

@@ -17,7 +17,7 @@ pub use black_box::{
 pub use check::ManifestError;
 pub(crate) use check::require;
 pub use momenta::Parts;
-pub use spsa::{Costly, Spsa, Width};
+pub use spsa::{Costly, SEATS, Spsa, Width};
 pub use subspace::{
     HEIGHT_LEN_MAX, LOCAL_STEPS_MAX, LocalSteps, Overrides, PROBES, SEGMENT_LEN_MAX, SLOTS_MAX,
     Subspace,

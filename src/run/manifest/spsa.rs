@@ -6,7 +6,9 @@ use super::check::{ROWS_MAX, check_ranges, require};
 use super::{Manifest, ManifestError, MethodKind, is_default};
 use crate::aggregation::Rule;
 use crate::base::float::pow2_f64;
-use crate::spsa::committee::SEATS;
+
+/// The size of a [committee](crate::spsa::committee), and the most voters. The defense is measured up to this number of members.
+pub const SEATS: usize = 40;
 
 /// The probes of the first rounds. The sizes of later ones follow the members' speed and links.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]

@@ -76,6 +76,9 @@ pub(super) fn row(seed: u64, args: &LearnArgs) -> Result<Row> {
     }
     if args.released_rules {
         sites.run.manifest.version = RATINGS_VERSION;
+        if let Some(settings) = &mut sites.run.manifest.spsa {
+            settings.committee = false;
+        }
         sites.run.manifest.balance = None;
     }
     let Ended { model, gradients, rollbacks, left_out, probes } = sites.simulate(args.liar)?;

@@ -2,10 +2,13 @@
 
 use anyhow::Result;
 use rumormill::model::objective::ModelSpec;
+use rumormill::run::manifest::DataMode;
 use rumormill::subspace::projected_gradient::Gradient;
 
 use super::links;
 use super::plan::LocalPlan;
+use crate::config::head_cost::HeadCost;
+use crate::config::worth::{self, Links};
 use crate::console::{model_name, refuse_if, span};
 
 /// Warns of faults that cut the graph or exceed the defense, and names the limit of a standstill.
@@ -103,6 +106,10 @@ pub(super) fn announce(plan: &LocalPlan) {
             manifest.validation_rows
         );
     }
+    let known = Links { sent_per_s: None, round_trip_s: links::round_trip_s(topology) };
+    if let Some(worth) = worth::statement(prepared, known) {
+        say!("{worth}");
+    }
     let all_s = prepared.seconds(nodes);
     let seconds = prepared.expected_s(nodes);
     // In a dense graph, a projected gradient reaches a node from up to three neighbors.
@@ -118,6 +125,7 @@ pub(super) fn announce(plan: &LocalPlan) {
         None if seconds < 30.0 || links::is_impaired(topology) => String::new(),
         None => format!("takes about {} and ", span(seconds)),
     };
+    let time = head_time(plan).unwrap_or(time);
     // The rounds of a frozen model become quick once its hidden states are cached, so their number is not known yet.
     let has_open_rounds =
         manifest.spsa.is_some() && matches!(prepared.spec, ModelSpec::Language(_));
@@ -141,4 +149,28 @@ pub(super) fn announce(plan: &LocalPlan) {
             0.8 * timeout_s
         );
     }
+}
+
+/// How long the run of a linear head takes, as the first part of a sentence. `None` for other runs, and if a time
+/// limit ends it before its rows have passed through the model.
+fn head_time(LocalPlan { args, topology, prepared, .. }: &LocalPlan) -> Option<String> {
+    let nodes = topology.node_count();
+    let manifest = &prepared.manifest;
+    let mut cost = HeadCost::new(prepared, nodes, 1)?;
+    if args.processes && manifest.data_mode == DataMode::Public {
+        // Each process keeps its own hidden states.
+        cost.rows_s *= nodes as f64 / prepared.row_parts() as f64;
+    }
+    let limit_s = manifest.time_limit_s().map_or(f64::INFINITY, |it| it + prepared.beyond_limit_s);
+    if manifest.validation_rows == 0 {
+        let seconds = cost.seconds(manifest.rounds, nodes);
+        return (seconds < limit_s).then(|| format!("takes about {} and ", span(seconds.ceil())));
+    }
+    let rows = span(cost.rows_s.ceil());
+    (cost.rows_s < limit_s && limit_s.is_finite()).then(|| {
+        format!(
+            "takes about {rows} for the rows' forward passes, at most {} in all, and ",
+            span(limit_s)
+        )
+    })
 }

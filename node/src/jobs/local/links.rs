@@ -39,6 +39,14 @@ pub(crate) fn is_impaired(topology: &Topology) -> bool {
     topology.edges().iter().any(|edge| Impairment::of(edge).is_some())
 }
 
+/// The seconds of a round trip on the median edge.
+pub(super) fn round_trip_s(topology: &Topology) -> f64 {
+    let latency = |edge| Impairment::of(edge).unwrap_or_default().latency;
+    let mut latencies = Vec::from_iter(topology.edges().iter().map(latency));
+    latencies.sort_unstable();
+    latencies.get(latencies.len() / 2).map_or(0.0, |latency| 2.0 * latency.as_secs_f64())
+}
+
 /// A line about the edges with delay or loss, if there are any.
 pub(crate) fn statement(topology: &Topology) -> Option<String> {
     let links = Vec::from_iter(topology.edges().iter().filter_map(Impairment::of));

@@ -17,6 +17,7 @@ use crate::config::fault::Lab;
 use crate::config::gradient::GradientChoice;
 use crate::config::ingredients::ingredients;
 use crate::config::prepared::Prepared;
+use crate::config::worth::{self, Links};
 use crate::daemon::Daemon;
 use crate::daemon::report::api::Handle;
 use crate::daemon::report::history::HistoryFiles;
@@ -123,6 +124,13 @@ impl LoadedNode {
         {
             prepared.time_gradient(gradient)?;
             tracing::info!("{}", cost::statement(&prepared, limits));
+            let links = Links { sent_per_s: limits.sent_per_s, round_trip_s: 0.0 };
+            // The run's creator was told the worth of machines without such a limit.
+            if links.sent_per_s.is_some()
+                && let Some(worth) = worth::statement(&prepared, links)
+            {
+                tracing::info!("{worth}");
+            }
         }
 
         let config = Config {

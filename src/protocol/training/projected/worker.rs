@@ -481,7 +481,8 @@ impl ProjectedTraining {
                     rounds: is_known.then_some(schedule.rounds),
                     directions: plan.map_or(slots, |plan| plan.table.directions()),
                     squares: lengths.squares,
-                    distance,
+                    distance: distance.rms,
+                    parameters: distance.parameters,
                 };
                 costly::learning_rate(manifest, progress).map(|rate| rate / step_of(last))
             }
