@@ -397,3 +397,14 @@ fn a_line_of_progress_is_shown_and_an_interrupted_run_reports_what_it_has() {
     assert_eq!(result["agreement"]["identical"], false);
     assert!(result["probes"].as_u64().unwrap() > 0);
 }
+
+#[test]
+#[ignore = "longer: takes a few seconds"]
+fn a_run_of_spsa_says_that_its_links_are_the_limit() {
+    let home = crate::support::Home::new();
+    let edges = ["a b", "b c", "c d", "d a"].map(|ends| format!("{ends} {{'latency_ms': 200}}\n"));
+    std::fs::write(home.path("far.edges"), edges.concat()).unwrap();
+    let line = "local --method spsa --no-page --data clean.csv --model softmax --rounds 8 --topology far.edges";
+    let said = home.run(line, 0).stderr;
+    assert!(said.contains("the links are the limit"), "{said}");
+}

@@ -1,9 +1,15 @@
 //! Runs whose forward passes are costly.
 
+use std::collections::BTreeSet;
+use std::sync::{Arc, Mutex};
+
 use rumormill::base::time::Time;
+use rumormill::model::objective::{Evaluation, Objective, Scratch, Split, TensorSpec};
+use rumormill::model::params::{End, State};
 use rumormill::spsa::costly::CallCost;
 use rumormill_node::loss::new_run;
-use rumormill_node::study::simulated::network_with;
+use rumormill_node::study::simulated::{network, network_with};
+use rumormill_simulator::network::Action;
 
 use super::spsa::{accuracy, plan};
 use crate::library::Regression;
@@ -47,4 +53,62 @@ fn each_member_uses_the_runs_time_and_more_members_learn_more() {
         assert!(ended.busy > 0.85, "{ended:?}");
     }
     assert!(two.loss < 0.1 && eight.loss < 0.7 * two.loss, "{two:?} {eight:?}");
+}
+
+/// A model that notes the rows on which it is probed.
+struct Noting {
+    model: Arc<dyn Objective>,
+    rows: Mutex<BTreeSet<u32>>,
+}
+
+impl Objective for Noting {
+    fn tensors(&self) -> Vec<TensorSpec> {
+        self.model.tensors()
+    }
+
+    fn base(&self, seed: u64) -> Vec<f32> {
+        self.model.base(seed)
+    }
+
+    fn losses(
+        &self,
+        state: &State,
+        ends: &[Option<End<'_>>],
+        batch: &[u32],
+        scratch: &mut Scratch,
+    ) -> Vec<f64> {
+        if ends.iter().any(Option::is_some) {
+            self.rows.lock().unwrap().extend(batch);
+        }
+        self.model.losses(state, ends, batch, scratch)
+    }
+
+    fn grads(&self, state: &State, batch: &[u32], out: &mut [f32], scratch: &mut Scratch) -> f64 {
+        self.model.grads(state, batch, out, scratch)
+    }
+
+    fn quality(&self, state: &State, split: Split, scratch: &mut Scratch) -> Evaluation {
+        self.model.quality(state, split, scratch)
+    }
+}
+
+#[test]
+fn the_rows_of_a_member_that_leaves_are_dealt_again() {
+    let mut plan = plan("--nodes 3 --model softmax --batch 1024 --probes 8 --rounds 200");
+    let model = Arc::clone(plan.prepared.task.objective().unwrap());
+    let noting = Arc::new(Noting { model, rows: Mutex::default() });
+    plan.prepared.replace_model(Arc::clone(&noting) as Arc<dyn Objective>).unwrap();
+    plan.prepared.manifest.spsa.as_mut().unwrap().row_parts = true;
+    let mut network = network(&plan).unwrap();
+    network.plan(Time::from_millis(1), Action::Crash { node: 2, lost_tail: 0 });
+    let mut share_drawn_until = |round: u64| {
+        noting.rows.lock().unwrap().clear();
+        while network.protocol(0).training().round().0 < round {
+            assert!(network.now < Time::from_millis(600_000), "{}", network.protocol(0).missing());
+            network.run(network.now + Time::from_millis(10));
+        }
+        noting.rows.lock().unwrap().len() as f64 / plan.prepared.task.population as f64
+    };
+    let [at_first, _, later] = [14, 100, 200].map(&mut share_drawn_until);
+    assert!(at_first < 0.72 && later > 0.99, "{at_first} {later}");
 }

@@ -249,7 +249,7 @@ fn small_regression() -> Home {
 fn a_tiny_regression_is_learned_as_well_as_by_backward_passes() {
     let home = small_regression();
     for seed in 1..=2 {
-        let flags = format!("--nodes 4 --data small.csv --model linear --seed {seed}");
+        let flags = format!("--nodes 4 --data small.csv --task regression --seed {seed}");
         let usual = simulate(&home, &flags).accuracy;
         let spsa = simulate(&home, &format!("{flags} --method spsa")).accuracy;
         assert!(usual > 0.4 && spsa > usual - 0.015, "{spsa} {usual}");

@@ -267,6 +267,10 @@ impl Objective for LinearProbe {
         self.frozen.cache_memory()
     }
 
+    fn pass_memory(&self) -> usize {
+        self.frozen.model().pass_memory()
+    }
+
     fn fixed_hash(&self) -> Option<[u8; 32]> {
         self.frozen.hash()
     }

@@ -387,6 +387,12 @@ impl Objective for LanguageModel {
         (tokens * self.core.config.hidden * size_of::<f32>()).min(CACHE_LEN_MAX)
     }
 
+    /// The activations of one layer for a piece of an evaluation. The allocator keeps as much again.
+    fn pass_memory(&self) -> usize {
+        let config = &self.core.config;
+        2 * CPU_EVALUATION_TOKENS * (3 * config.inner + 6 * config.hidden) * size_of::<f32>()
+    }
+
     fn fixed_hash(&self) -> Option<[u8; 32]> {
         Some(self.core.fixed_hash)
     }

@@ -209,11 +209,15 @@ impl Prepared {
         (grads + RECORD * members) as f64
     }
 
-    /// About how much memory a process with this many nodes needs, in bytes: what it has used so far, a cache, and for each
+    /// About how much memory a process with this many nodes needs, in bytes: what it has used so far, a cache, forward passes, and for each
     /// node a model, what it trails behind, and any backward pass.
     pub fn memory(&self, nodes: usize) -> usize {
-        let cache = self.task.objective().map_or(0, |objective| objective.cache_memory());
-        crate::system::memory::peak().unwrap_or(0) + cache + nodes * self.node_memory(nodes)
+        let shared = self.task.objective().map_or(0, |objective| match self.manifest.spsa {
+            Some(_) => objective.cache_memory() + objective.pass_memory(),
+            // A backward pass needs more.
+            None => objective.cache_memory(),
+        });
+        crate::system::memory::peak().unwrap_or(0) + shared + nodes * self.node_memory(nodes)
     }
 
     fn node_memory(&self, members: usize) -> usize {

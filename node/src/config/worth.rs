@@ -3,6 +3,7 @@
 //! Machines help as long as twice as many make clearly more probes per second. That ends when the links are full,
 //! or when they take so many of the model's directions that the records of others cost more than a member's own.
 
+use rumormill::run::manifest::DataMode;
 use rumormill::spsa::row_parts;
 use rumormill::spsa::size::LinkTimes;
 
@@ -51,7 +52,7 @@ impl Pace {
 pub(crate) fn statement(run: &Prepared, links: Links) -> Option<String> {
     let manifest = &run.manifest;
     let members = manifest.founders.count();
-    let has_own_rows = manifest.has_own_rows();
+    let has_private_rows = manifest.data_mode == DataMode::Private;
     let settings = manifest.spsa?;
     if run.spec.is_linear_probe() {
         let most =
@@ -62,7 +63,7 @@ pub(crate) fn statement(run: &Prepared, links: Links) -> Option<String> {
             ),
             false => of_no_gain(
                 "each member's rows pass through the model once, and that is the limit",
-                has_own_rows,
+                has_private_rows,
             ),
         });
     }
@@ -88,12 +89,12 @@ pub(crate) fn statement(run: &Prepared, links: Links) -> Option<String> {
         ),
     };
     if most == members {
-        return Some(of_no_gain(&limit, has_own_rows));
+        return Some(of_no_gain(&limit, has_private_rows));
     }
     let rate = Rate(last.sent / last.seconds());
     Some(match most {
         MEMBERS_MAX.. => {
-            format!("more machines would help; {MEMBERS_MAX} would need links of {rate}")
+            format!("more machines would help, even up to {MEMBERS_MAX} with links of {rate}")
         }
         _ => format!(
             "more machines would help, up to about {most} with links of {rate}; then {limit}"
@@ -101,8 +102,8 @@ pub(crate) fn statement(run: &Prepared, links: Links) -> Option<String> {
     })
 }
 
-fn of_no_gain(limit: &str, has_own_rows: bool) -> String {
-    let rows = if has_own_rows { "would add their rows, but " } else { "" };
+fn of_no_gain(limit: &str, has_private_rows: bool) -> String {
+    let rows = if has_private_rows { "would add their rows, but " } else { "" };
     format!("more machines {rows}would not make this run faster: {limit}")
 }
 
@@ -114,4 +115,28 @@ fn useful_members(mut members: usize, pace: impl Fn(usize) -> Option<Pace>) -> O
         members = (2 * members).min(MEMBERS_MAX);
     }
     Some(members)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Each member makes 100 probes in a second, and needs `member_s` for each record.
+    fn useful(member_s: f64, sent_per_s: f64) -> usize {
+        let pace = |members: usize| {
+            let count = members as f64;
+            let sent = 200.0 * count;
+            let links_s = sent / sent_per_s;
+            Some(Pace { probes: 100.0 * count, work_s: 1.0 + member_s * count, links_s, sent })
+        };
+        useful_members(2, pace).unwrap()
+    }
+
+    #[test]
+    fn machines_help_until_their_records_fill_the_cores_or_the_links() {
+        assert_eq!(useful(0.0, f64::INFINITY), MEMBERS_MAX);
+        assert_eq!(useful(0.01, f64::INFINITY), 128);
+        assert_eq!(useful(0.0, 3200.0), 16);
+        assert_eq!(useful(1.0, f64::INFINITY), 2);
+    }
 }

@@ -95,6 +95,11 @@ pub trait Objective: Any + Send + Sync {
         0
     }
 
+    /// About the bytes of its largest forward passes. The nodes of a process take turns with them.
+    fn pass_memory(&self) -> usize {
+        0
+    }
+
     /// Tells the objective that updates were applied to a state with the mark `before`, which is now `state`. If the
     /// objective keeps a copy of the state elsewhere, it can update the copy. Without this call, it makes the copy
     /// anew.

@@ -10,8 +10,9 @@ use crate::daemon::report::members::Contribution;
 use crate::daemon::report::point::Point;
 use crate::daemon::report::steps::StepCount;
 
-/// A measurement that is older than this, in seconds, is shown with its round.
-const STALE_S: f64 = 20.0;
+/// A measurement is old after a tenth of the run's time so far, but within these limits in seconds.
+const STALE_MIN_S: f64 = 4.0;
+const STALE_MAX_S: f64 = 20.0;
 
 /// A run, as a node sees it now.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
@@ -131,7 +132,8 @@ impl RunView {
     pub(crate) fn quality(&self) -> Option<String> {
         let last = self.points.last()?;
         let measured = Measure::new(&self.model).quality(last.accuracy, last.loss);
-        if self.seconds < last.seconds + STALE_S || self.round <= last.step {
+        let stale_s = (self.seconds / 10.0).clamp(STALE_MIN_S, STALE_MAX_S);
+        if self.seconds < last.seconds + stale_s || self.round <= last.step {
             return Some(measured);
         }
         let present = self.agreed_loss.map(|loss| format!("loss {loss:.4} on training rows; "));
