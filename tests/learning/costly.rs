@@ -94,21 +94,23 @@ impl Objective for Noting {
 
 #[test]
 fn the_rows_of_a_member_that_leaves_are_dealt_again() {
-    let mut plan = plan("--nodes 3 --model softmax --batch 1024 --probes 8 --rounds 200");
+    let mut plan = plan("--nodes 3 --model softmax --batch 16384 --probes 8 --rounds 80");
     let model = Arc::clone(plan.prepared.task.objective().unwrap());
     let noting = Arc::new(Noting { model, rows: Mutex::default() });
     plan.prepared.replace_model(Arc::clone(&noting) as Arc<dyn Objective>).unwrap();
     plan.prepared.manifest.spsa.as_mut().unwrap().row_parts = true;
     let mut network = network(&plan).unwrap();
     network.plan(Time::from_millis(1), Action::Crash { node: 2, lost_tail: 0 });
+    let mut now = Time::ZERO;
     let mut share_drawn_until = |round: u64| {
         noting.rows.lock().unwrap().clear();
         while network.protocol(0).training().round().0 < round {
-            assert!(network.now < Time::from_millis(600_000), "{}", network.protocol(0).missing());
-            network.run(network.now + Time::from_millis(10));
+            assert!(now < Time::from_millis(600_000), "{}", network.protocol(0).missing());
+            now = now + Time::from_millis(10);
+            network.run(now);
         }
         noting.rows.lock().unwrap().len() as f64 / plan.prepared.task.population as f64
     };
-    let [at_first, _, later] = [14, 100, 200].map(&mut share_drawn_until);
+    let [at_first, _, later] = [14, 50, 80].map(&mut share_drawn_until);
     assert!(at_first < 0.72 && later > 0.99, "{at_first} {later}");
 }

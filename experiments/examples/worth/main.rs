@@ -37,7 +37,7 @@ struct Args {
     #[arg(long)]
     stop: bool,
     /// The microseconds of a probe of a cheap loss. The default is that of the digits on a real core
-    #[arg(long, default_value_t = 0.7)]
+    #[arg(long, default_value_t = 0.6)]
     probe_us: f64,
     /// Let all members send and vote, however many they are
     #[arg(long)]

@@ -28,6 +28,7 @@ Array = NDArray[Any]
 COLUMNS = "task scale links members row_ms seed accuracy seconds rounds busy rounds_left_out"
 PIXELS = 197
 CLASSES = 10
+SIGNS = np.array([-1, 1], np.float32)
 
 # The folder of each task's images, and its hidden units.
 TASKS = {"softmax": ("mnist", 0), "mlp": ("fashion-mnist", 12)}
@@ -69,7 +70,7 @@ class Task:
         x = self.x[batches]
         inputs, logs = self.forward(weights, x)
         errors = (np.exp(logs) - np.eye(CLASSES)[self.y[batches]]).astype(np.float32)
-        layers = [inputs.transpose(0, 2, 1) @ errors]
+        layers: list[Array] = [inputs.transpose(0, 2, 1) @ errors]
         if self.hidden:
             last = weights[PIXELS * self.hidden :].reshape(-1, CLASSES) / np.float32(self.scale)
             layers.insert(0, x.transpose(0, 2, 1) @ (errors @ last.T * (inputs > 0)))
@@ -140,7 +141,7 @@ def ideal(task: Task, members: int, seed: int, args: argparse.Namespace) -> dict
     """Plain SPSA without a network or a defense, with 16 probes of 4 rows. Its learning rate is the best of five by the test rows."""
     rounds = int(1000 * args.seconds / args.row_ms) // (4 * 17)
     first = task.first_weights(seed)
-    signs = np.random.default_rng(0).choice(np.float32([-1, 1]), (4096, len(first)))
+    signs = np.random.default_rng(0).choice(SIGNS, (4096, len(first)))
     accuracies = []
     for walk in 0.125, 0.25, 0.5, 1, 2:
         rng = np.random.default_rng(seed)
@@ -149,14 +150,14 @@ def ideal(task: Task, members: int, seed: int, args: argparse.Namespace) -> dict
         for done in range(rounds):
             # Several members measure at a model that is one round old.
             gradients = task.gradients(before if members > 1 else weights, rng.integers(len(task.x), size=(members, 4)))
-            pattern = rng.choice(np.float32([-1, 1]), len(first))
+            pattern = rng.choice(SIGNS, len(first))
             directions = signs[rng.integers(len(signs), size=(members, 16))]
             values = (directions @ (gradients * pattern)[..., None]).ravel()
             size += ((values**2).mean() - size) * max(0.02, 1 / (done + 1))
             rate = task.scale * walk * 2 * (1 - done / rounds) / np.sqrt(rounds * len(values) * size)
             before, weights = weights, weights - np.float32(rate) * (values @ directions.reshape(len(values), -1)) * pattern
         accuracies.append(task.quality(weights, task.test_x, task.test_y)[1])
-    return {"links": "ideal", "accuracy": round(max(accuracies), 4), "rounds": rounds}
+    return {"links": "ideal", "accuracy": round(max(accuracies), 4), "seconds": round(args.seconds), "rounds": rounds}
 
 
 def main() -> None:

@@ -16,7 +16,7 @@ pub struct Charges {
 
 impl Charges {
     /// Fitted to the CPU time of separate processes (`experiments/results/worth`).
-    pub const MEASURED: Charges = Charges { frame_s: 60e-6, statement_s: 110e-6, byte_s: 60e-9 };
+    pub const MEASURED: Charges = Charges { frame_s: 15e-6, statement_s: 120e-6, byte_s: 85e-9 };
 
     /// The time of one input, which has changed a node's counts from `before` to `after`.
     pub(super) fn of(&self, is_frame: bool, before: &Stats, after: &Stats) -> Time {
