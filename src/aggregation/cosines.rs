@@ -28,6 +28,10 @@ const MINIBATCH_DEVIATION: f64 = 0.3;
 /// variance counts as falling with their number.
 const FEW_OTHERS: f64 = 9.0;
 
+/// Short records of many members share only a slot or two, whose cosine is near ±1 by chance. So the cosine of a pair
+/// with fewer slots than this shrinks in proportion.
+const PAIR_SLOTS: f64 = 8.0;
+
 /// Members with unlike rows oppose each other a little. A liar does so by this much more than is usual.
 const MARGIN: f64 = 0.15;
 
@@ -44,6 +48,9 @@ const AGREEMENT_MIN: f64 = 0.3;
 /// [`Opposition`]'s own, which honest members with tiny shards sometimes fall below.
 const TOTAL_MIN: f64 = -0.1;
 
+/// A sum that falls below that drops by this much more. Otherwise a liar would return by chance, once there is little to agree on.
+const TOTAL_DROP: f64 = 0.06;
+
 /// Leaves out the members that most others oppose, and averages the rest.
 pub struct Cosines;
 
@@ -58,7 +65,13 @@ impl Cosines {
     /// Adds the scores of a certified round to the members' weighted sums and long means. The mean of a member
     /// that comes late begins at the usual one.
     pub fn remember(reputation: &mut Reputation, scores: &[f64], faulty: usize) {
+        let before = Vec::from_iter(reputation.totals_mut(scores.len()).map(|total| *total));
         Opposition::remember(reputation, scores, faulty);
+        for (total, before) in reputation.totals_mut(scores.len()).zip(before) {
+            if *total < TOTAL_MIN && before >= TOTAL_MIN {
+                *total -= TOTAL_DROP;
+            }
+        }
         let means = reputation.long_means();
         let usual = upper_median(means.iter().flatten().copied()).unwrap_or(0.0);
         // A score is exactly zero if its member is away.
@@ -92,7 +105,7 @@ impl Aggregator for Cosines {
     }
 
     fn choose(&self, momenta: &Momenta<'_>, faulty: usize) -> Choice {
-        choose(momenta, faulty, least_long_mean)
+        choose(momenta, faulty, least_long_mean, PAIR_SLOTS)
     }
 }
 
@@ -104,20 +117,26 @@ fn least_long_mean(usual: f64) -> f64 {
 }
 
 /// Weighs the members. `least_reputation` is the lowest one with which a member counts, given the usual one.
+/// The cosines of pairs with fewer than `pair_slots` shared slots shrink.
 pub(super) fn choose(
     momenta: &Momenta<'_>,
     faulty: usize,
     least_reputation: fn(f64) -> f64,
+    pair_slots: f64,
 ) -> Choice {
     let window = Window::new(momenta);
+    let cosine = |a, b| match window.shared(a, b) {
+        slots if slots < pair_slots => window.correlation(a, b) * slots / pair_slots,
+        _ => window.correlation(a, b),
+    };
     let members = window.members();
     let mut trust = vec![0.0; window.origins];
     let mut opposed = Vec::new();
     for &member in &members {
-        let Some(neighbor) = median_neighbor(&window, member, &members, faulty) else {
+        let Some(neighbor) = median_neighbor(&window, cosine, member, &members, faulty) else {
             continue;
         };
-        trust[member] = window.correlation(member, neighbor);
+        trust[member] = cosine(member, neighbor);
         let rounds = momenta.rounds_of(member).min(momenta.rounds_of(neighbor));
         let slots = window.shared(member, neighbor);
         let of_pair = MINIBATCH_DEVIATION * MINIBATCH_DEVIATION / rounds + 1.0 / slots;
@@ -164,13 +183,14 @@ pub(super) fn long_opposed(
 /// shares slots with too few.
 fn median_neighbor(
     window: &Window,
+    cosine: impl Fn(usize, usize) -> f64,
     member: usize,
     members: &[usize],
     faulty: usize,
 ) -> Option<usize> {
     let shares = |other: &usize| window.shared(member, *other) > 0.0;
     let met = members.iter().copied().filter(|other| *other != member && shares(other));
-    let mut met = Vec::from_iter(met.map(|other| (window.correlation(member, other), other)));
+    let mut met = Vec::from_iter(met.map(|other| (cosine(member, other), other)));
     met.sort_by(|a, b| a.0.total_cmp(&b.0));
     // In a large run, a member meets only some of the others. They stand for all.
     let liars = faulty * met.len() / (members.len() - 1).max(1);

@@ -64,7 +64,7 @@ impl Aggregator for Opposition {
     }
 
     fn choose(&self, momenta: &Momenta<'_>, faulty: usize) -> Choice {
-        cosines::choose(momenta, faulty, |_| TOTAL_MIN)
+        cosines::choose(momenta, faulty, |_| TOTAL_MIN, 0.0)
     }
 }
 

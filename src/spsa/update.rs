@@ -28,11 +28,12 @@ const EFFECTIVE_RANK: f64 = 200.0;
 /// is that of MeZO's descent rate (Malladi et al. 2023, theorem 1). Runs with costly probes go
 /// without it: they are so short that a slower start loses more than the noise does.
 ///
-/// A loss is curved in at most as many directions as it has parameters. Released runs do not know that number.
+/// A loss is curved in at most as many directions as it has parameters. Twice their number keeps a tiny model
+/// calm enough for the defense to spare honest members with few rows. Released runs do not know that number.
 pub(crate) fn damping(manifest: &Manifest, slots: usize) -> f64 {
     let rank = match manifest.subspace.parameters {
         0 => EFFECTIVE_RANK,
-        parameters => EFFECTIVE_RANK.min(parameters as f64),
+        parameters => EFFECTIVE_RANK.min(2.0 * parameters as f64),
     };
     slots as f64 / (slots as f64 + rank)
 }

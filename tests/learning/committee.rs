@@ -48,3 +48,13 @@ fn a_member_that_has_missed_its_turn_is_drawn_again_when_it_returns() {
     let steps = steps(&network);
     assert!((16..steps[0].max(steps[1])).contains(&steps[55]), "{steps:?}");
 }
+
+#[test]
+#[ignore = "longer: takes a few seconds"]
+fn many_members_with_short_records_all_count() {
+    let flags =
+        "--nodes 48 --family exponential --rates uniform --model softmax --batch 16 --probes 24";
+    let network = finished(&plan(&format!("{flags} --rounds 32 --rounds-per-height 4")), |_| ());
+    let left_out = super::ratings::left_out(&network);
+    assert!(left_out.iter().sum::<u64>() <= 32 * 48 / 100, "{left_out:?}");
+}

@@ -65,6 +65,7 @@ fn network(args: &Args, costly: Option<&Arc<Softmax>>, seed: u64) -> Result<(Net
         let founders = plan.prepared.manifest.founders.clone();
         plan.prepared = new_run(Box::new(Arc::clone(loss)), founders, 1)?;
         plan.prepared.manifest.seed = seed;
+        plan.prepared.manifest.lab = true;
         let cost = CallCost { call_s: 0.0, row_s: args.row_ms / 1000.0 };
         plan.prepared.pretend_cost(cost, args.seconds)?;
     }
@@ -135,7 +136,7 @@ fn run(args: &Args, costly: Option<&Arc<Softmax>>, seed: u64) -> Result<String> 
     let credits = network.protocol(0).state().credits(&network.manifest);
     let steps = || credits[..honest].iter().map(|credit| credit.steps);
     Ok(format!(
-        "{},{seed},{:.4},{rounds},{:.2},{reached},{:.2},{:.1},{:.1},{:.0},{},{},{}",
+        "{},{seed},{:.4},{rounds},{:.2},{reached},{:.2},{:.1},{:.1},{:.0},{},{},{},{}",
         network.nodes.len(),
         accuracy(&network),
         until.as_secs_f64(),
@@ -146,6 +147,7 @@ fn run(args: &Args, costly: Option<&Arc<Softmax>>, seed: u64) -> Result<String> 
         steps().min().unwrap_or(0),
         steps().max().unwrap_or(0),
         credits[..honest].iter().map(|credit| credit.left_out).sum::<u64>(),
+        credits[honest..].iter().map(|credit| credit.left_out).sum::<u64>(),
     ))
 }
 
@@ -154,7 +156,7 @@ fn main() -> Result<()> {
     let costly = args.costly.as_deref().map(Softmax::read).transpose()?.map(Arc::new);
     println!(
         "members,seed,accuracy,rounds,seconds,seconds_to_target,cpu_ms_per_round,exchanges_per_round,\
-         signatures_per_round,bytes_per_round,fewest_steps,most_steps,honest_rounds_left_out"
+         signatures_per_round,bytes_per_round,fewest_steps,most_steps,honest_rounds_left_out,liars_rounds_left_out"
     );
     for &seed in &args.seeds {
         println!("{}", run(&args, costly.as_ref(), seed)?);

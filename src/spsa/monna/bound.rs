@@ -15,8 +15,12 @@ use super::cut_at;
 use super::vector::{add, dot};
 
 /// The multiples of that spread at which a member begins to lose weight, and has none. Honest spreads differ by
-/// up to a tenth, and in a tiny model by up to a half.
+/// up to a tenth.
 const SLACK: RangeInclusive<f64> = 1.1..=1.8;
+
+/// With few parameters, honest spreads differ far more by chance. So no member loses all its weight within this
+/// number of standard deviations. That matters below about a hundred parameters.
+const DEVIATIONS_MIN: f64 = 6.0;
 
 /// A member's momentum. A part that all members have in common does not matter.
 pub(super) struct Momentum {
@@ -43,16 +47,18 @@ pub(super) fn cuts(momenta: &[Momentum], faulty: usize) -> Vec<f32> {
     let alone = Vec::from_iter(momenta.iter().enumerate().map(spread));
     let alignments = alignments(momenta, &distances, faulty - 1);
     let together = Vec::from_iter(alone.iter().zip(alignments).map(|(spread, more)| spread + more));
-    let both = cuts_by(&alone, faulty).into_iter().zip(cuts_by(&together, faulty));
+    let deviation = (2.0 / momenta[0].vector.len() as f64).sqrt();
+    let slack = *SLACK.start()..=SLACK.end().max(1.0 + DEVIATIONS_MIN * deviation);
+    let both = cuts_by(&alone, faulty, &slack).into_iter().zip(cuts_by(&together, faulty, &slack));
     both.map(|(alone, together)| alone.max(together)).collect()
 }
 
 /// The cuts of the `faulty` members with the largest `spreads`.
-fn cuts_by(spreads: &[f64], faulty: usize) -> Vec<f32> {
+fn cuts_by(spreads: &[f64], faulty: usize, slack: &RangeInclusive<f64>) -> Vec<f32> {
     let mut sorted = spreads.to_vec();
     sorted.sort_by(f64::total_cmp);
     let usual = sorted[spreads.len() - faulty - 1];
-    spreads.iter().map(|spread| cut_at(spread / usual, SLACK)).collect()
+    spreads.iter().map(|spread| cut_at(spread / usual, slack.clone())).collect()
 }
 
 /// How far each momentum leaves the mean of all in the same direction as its likeliest `accomplices`, in units of noise.
