@@ -47,6 +47,9 @@ pub struct RunArgs {
     /// Whether members may lie, so that the defaults defend the run.
     #[arg(skip)]
     pub is_defended: bool,
+    /// Whether the plan must not depend on how long a loss takes, so that a seed repeats the run.
+    #[arg(skip)]
+    pub is_untimed: bool,
     /// Distribution of the training rows: `public` (every node has all), `own` (each member brings a file, which stays on its machine), or parts of one file that all have: `iid` (equal random ones), `dirichlet:ALPHA`
     /// (parts in which the classes differ; more so for a small ALPHA)
     #[arg(long, default_value = "public")]

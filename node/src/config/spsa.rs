@@ -47,7 +47,7 @@ impl RunArgs {
         // A linear probe's time goes into the hidden states of new rows. Fewer probes would only waste these.
         let all = run.spec.is_linear_probe().then(|| u16::try_from(slots).unwrap_or(u16::MAX));
         run.manifest.spsa = Some(size::settings(&run.manifest, row_s, self.probes.or(all)));
-        if run.spec.is_users() || probes_whole_model(run) {
+        if (run.spec.is_users() || probes_whole_model(run)) && !self.is_untimed {
             self.plan_for_cost(run, nodes)?;
         }
         let settings = run.manifest.spsa.expect("it was set just now");

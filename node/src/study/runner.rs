@@ -124,6 +124,7 @@ impl Runner {
         }
         // As in `local`, SPSA has MoNNA without audits.
         run.is_defended = !run.is_spsa();
+        run.is_untimed = true;
         if run.is_spsa() {
             // With the mean, members would otherwise probe a third as often.
             run.redundancy.get_or_insert(Rule::Nna.usual_redundancy());
