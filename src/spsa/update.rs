@@ -22,18 +22,21 @@ pub(crate) const CLIP: f64 = 3.0;
 /// About the number of directions in which the loss is clearly curved. It is fitted to small networks.
 const EFFECTIVE_RANK: f64 = 200.0;
 
+/// A model with fewer parameters is tiny. In larger ones, a higher rate made the defense leave out honest members with few rows.
+const TINY_PARAMETERS: u64 = 100;
+
 /// The factor by which an automatic learning rate is lowered in rounds with this number of slots.
 ///
 /// An update from few slots is mostly noise, which raises the loss wherever it is curved. The form
 /// is that of MeZO's descent rate (Malladi et al. 2023, theorem 1). Runs with costly probes go
 /// without it: they are so short that a slower start loses more than the noise does.
 ///
-/// A loss is curved in at most as many directions as it has parameters. Twice their number keeps a tiny model
-/// calm enough for the defense to spare honest members with few rows. Released runs do not know that number.
+/// A loss is curved in at most as many directions as it has parameters, so a tiny model has their number as its rank.
+/// Released runs do not know that number.
 pub(crate) fn damping(manifest: &Manifest, slots: usize) -> f64 {
     let rank = match manifest.subspace.parameters {
-        0 => EFFECTIVE_RANK,
-        parameters => EFFECTIVE_RANK.min(2.0 * parameters as f64),
+        parameters @ 1..TINY_PARAMETERS => parameters as f64,
+        _ => EFFECTIVE_RANK,
     };
     slots as f64 / (slots as f64 + rank)
 }
