@@ -1,30 +1,26 @@
-//! What the program prints, and the errors with exit codes of their own.
+//! Sentences for people, and the errors with exit codes of their own. Only a command prints them.
 
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::OnceLock;
 
-use anyhow::{Context, Result};
+use anyhow::Result;
 use rumormill::data::printable;
 use rumormill::model::objective::language::split_measured;
 use rumormill::model::objective::{BLACK_BOX, SCRIPT};
 
-/// Writes a line to stderr, as `eprintln!` does. Names of files and runs come from other people, so no line may control a terminal.
+/// Tells the user a line, with the arguments of `format!`.
 macro_rules! say {
-    ($($format:tt)*) => { $crate::console::write_stderr(&(format!($($format)*) + "\n")) };
+    ($($format:tt)*) => { $crate::console::tell(&(format!($($format)*) + "\n")) };
 }
 
-/// Whether this process is one of rumormill's own programs. In any other, stderr is not ours.
-static OWNS_STDERR: AtomicBool = AtomicBool::new(false);
+/// What shows texts to the user, if this process is one of rumormill's own programs.
+pub(crate) static LISTENER: OnceLock<fn(&str)> = OnceLock::new();
 
-/// Lets messages for people go to stderr. Until this is called, they are events of `tracing`.
-pub fn own_stderr() {
-    OWNS_STDERR.store(true, Ordering::Relaxed);
-}
-
-/// Writes a text to stderr, without its control characters. If stderr is closed, nobody can be told.
-pub(crate) fn write_stderr(text: &str) {
+/// Passes a text to the listener, or else to `tracing`. Names of files and runs come from other people, so it loses
+/// its control characters.
+pub(crate) fn tell(text: &str) {
     let text = printable(text);
-    if OWNS_STDERR.load(Ordering::Relaxed) {
-        let _ = std::io::Write::write_all(&mut std::io::stderr(), text.as_bytes());
+    if let Some(listener) = LISTENER.get() {
+        listener(&text);
     } else if let Some(warning) = text.trim().strip_prefix("warning: ") {
         tracing::warn!("{warning}");
     } else {
@@ -84,36 +80,6 @@ pub(crate) fn exit_code(error: &anyhow::Error) -> u8 {
         _ if error.is::<Unreachable>() => 4,
         _ => 1,
     }
-}
-
-/// Writes a result to stdout, without its control characters. If the reader has closed the pipe, the program ends quietly.
-///
-/// # Errors
-/// Stdout cannot be written, for instance because the disk is full.
-pub(crate) fn print(text: &str) -> Result<()> {
-    use std::io::Write;
-    let mut stdout = std::io::stdout().lock();
-    match stdout.write_all(printable(text).as_bytes()).and_then(|()| stdout.flush()) {
-        Err(error) if error.kind() == std::io::ErrorKind::BrokenPipe => std::process::exit(0),
-        written => written.context("cannot write to stdout"),
-    }
-}
-
-/// Prints the result of a command: one JSON object with `--json`, and otherwise the text. Returns the exit code of success.
-pub(crate) fn report(as_json: bool, object: &impl serde::Serialize, text: &str) -> Result<u8> {
-    print(&if as_json { serde_json::to_string(object)? + "\n" } else { text.into() })?;
-    Ok(0)
-}
-
-/// Asks the user a question, whose usual answer is no. `None` without a terminal.
-pub(crate) fn confirm(question: &str) -> Result<Option<bool>> {
-    if !std::io::IsTerminal::is_terminal(&std::io::stdin()) {
-        return Ok(None);
-    }
-    write_stderr(&format!("{question} [y/N] "));
-    let mut answer = String::new();
-    std::io::stdin().read_line(&mut answer).context("cannot read the answer")?;
-    Ok(Some(["y", "yes"].iter().any(|yes| answer.trim().eq_ignore_ascii_case(yes))))
 }
 
 /// A time span for people, such as `3 min 20 s`.

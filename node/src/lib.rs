@@ -42,8 +42,11 @@
 //! }
 //! ```
 //!
-//! A node is a task of your tokio runtime, with one thread for the loss and one for its disk. It
+//! A node is a task of your tokio runtime, with threads for the loss and one for its disk. It
 //! logs through `tracing`, prints nothing, and handles no signals. Build with `--release`.
+//!
+//! With `default-features = false`, the crate builds without the `rumormill` command, its readers of
+//! spreadsheets and Parquet, and QUIC. Nodes then connect by TCP.
 //!
 //! What this documentation shows keeps working in later releases. Everything else in this crate,
 //! and in the crates that it uses, is internal. `node/docs/guides/library.md` is the guide.
@@ -51,30 +54,45 @@
 // The folders are layers. `ARCHITECTURE.md` has their jobs, and which may use which. Those that
 // the tests and the lab use are public, but hidden.
 
-// What is printed passes through `console`.
+// What is printed passes through `terminal`.
 #![deny(clippy::print_stderr, clippy::print_stdout)]
+// Without the commands, much of what serves them is unused.
+#![cfg_attr(not(feature = "cli"), allow(dead_code, unused_imports))]
 
 #[macro_use]
 mod console;
 
 #[doc(hidden)]
 pub mod black_box;
+#[cfg(feature = "cli")]
 #[doc(hidden)]
 pub mod cli;
 #[doc(hidden)]
 pub mod config;
 #[doc(hidden)]
+pub mod cost;
+#[doc(hidden)]
 pub mod daemon;
+#[doc(hidden)]
+pub mod description;
+#[cfg(feature = "cli")]
 #[doc(hidden)]
 pub mod driver;
 mod error;
+#[cfg(feature = "cli")]
+mod flags;
+#[cfg(feature = "cli")]
 mod jobs;
+#[cfg(feature = "cli")]
+mod launch;
 mod library;
 #[doc(hidden)]
 pub mod loss;
 mod member;
 #[doc(hidden)]
 pub mod net;
+#[doc(hidden)]
+pub mod prepare;
 #[doc(hidden)]
 pub mod program;
 #[doc(hidden)]
@@ -83,18 +101,24 @@ pub mod project;
 pub mod script;
 #[doc(hidden)]
 pub mod storage;
+#[cfg(feature = "cli")]
 #[doc(hidden)]
 pub mod study;
 mod system;
+#[cfg(feature = "cli")]
+mod terminal;
+#[cfg(feature = "cli")]
 #[doc(hidden)]
 pub mod verdict;
 
-#[doc(hidden)]
-pub use console::own_stderr;
 pub use error::Error;
+#[cfg(feature = "cli")]
 #[doc(hidden)]
 pub use jobs::local::plan::LocalPlan;
-pub use library::{Node, Progress, Run};
+pub use library::{Node, Progress, Run, RunBuilder};
 #[doc(inline)]
 pub use loss::Loss;
 pub use member::builder::NodeBuilder;
+#[cfg(feature = "cli")]
+#[doc(hidden)]
+pub use terminal::own_stderr;

@@ -1,9 +1,8 @@
 //! Packed files: gzip, and zip archives of one file.
 
-use std::io::{self, Cursor, Read};
+use std::io::{self, Read};
 
 use flate2::read::MultiGzDecoder;
-use zip::ZipArchive;
 
 use rumormill_base::progress;
 
@@ -73,8 +72,19 @@ fn bounded(
     Ok(bytes)
 }
 
+/// What a build without the feature `tables` says.
+#[cfg(not(feature = "tables"))]
+pub(super) const ABSENT: &str =
+    "this build reads no Parquet files, workbooks or zip archives; save the table as CSV";
+
+#[cfg(not(feature = "tables"))]
+fn unzip(_: &[u8], _: u64) -> Result<Option<Unpacked>, String> {
+    Err(ABSENT.into())
+}
+
+#[cfg(feature = "tables")]
 fn unzip(bytes: &[u8], most: u64) -> Result<Option<Unpacked>, String> {
-    let mut archive = ZipArchive::new(Cursor::new(bytes)).map_err(damaged)?;
+    let mut archive = zip::ZipArchive::new(io::Cursor::new(bytes)).map_err(damaged)?;
     let (mut files, mut named_len) = (Vec::new(), 0_u64);
     for index in 0..archive.len() {
         let file = archive.by_index_raw(index).map_err(damaged)?;
@@ -129,7 +139,7 @@ mod tests {
     const TABLE: (&str, &str) = ("data/table.csv", "x,kind\n1,a\n");
 
     fn zip(files: &[(&str, &str)]) -> Vec<u8> {
-        let mut archive = ZipWriter::new(Cursor::new(Vec::new()));
+        let mut archive = ZipWriter::new(io::Cursor::new(Vec::new()));
         for (name, text) in files {
             archive.start_file(*name, SimpleFileOptions::default()).unwrap();
             archive.write_all(text.as_bytes()).unwrap();

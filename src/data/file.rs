@@ -242,10 +242,14 @@ impl DataFile {
     /// Its table. In a table `of_numbers`, blanks can separate the cells of a text.
     pub(super) fn sheet(&self, columns: &Columns, of_numbers: bool) -> Result<Sheet<'_>, String> {
         match self.format {
+            #[cfg(not(feature = "tables"))]
+            Some(FileFormat::Workbook | FileFormat::Parquet) => Err(archive::ABSENT.into()),
+            #[cfg(feature = "tables")]
             Some(FileFormat::Workbook) => {
                 sheet::workbook::read(&self.bytes, columns.sheet.as_deref())
             }
             _ if columns.sheet.is_some() => Err("this is no workbook; leave --sheet out".into()),
+            #[cfg(feature = "tables")]
             Some(FileFormat::Parquet) => {
                 let order = if columns.is_one_table { &[] } else { &self.order[..] };
                 sheet::parquet::read(&self.parts(), order, &self.notes, columns.label.is_some())
@@ -263,10 +267,13 @@ impl DataFile {
     ) -> Result<Option<String>, String> {
         match self.format {
             Some(FileFormat::Jsonl) => sheet::json::objects(&self.bytes, take),
+            #[cfg(feature = "tables")]
             Some(FileFormat::Parquet) => {
                 let notes = Some(self.notes.join("; ")).filter(|notes| !notes.is_empty());
                 sheet::parquet::objects(&self.parts(), take).map(|()| notes)
             }
+            #[cfg(not(feature = "tables"))]
+            Some(FileFormat::Parquet) => Err(archive::ABSENT.into()),
             _ => Err("conversations are in .jsonl, .json or .parquet files".into()),
         }
     }

@@ -6,7 +6,6 @@ use std::path::{Path, PathBuf};
 use serde_json::Value as Json;
 
 use super::file::{Found, Look, read_all};
-use super::sheet::parquet::unescaped;
 use super::{excerpt, listed};
 
 /// Maximum depth of the folders of a Parquet dataset.
@@ -150,6 +149,19 @@ fn delta_files(
         }
     }
     Ok((present, columns))
+}
+
+/// A text in which `%20` stands for a blank, as in URLs.
+pub(crate) fn unescaped(text: &str) -> String {
+    let mut parts = text.split('%');
+    let mut bytes = Vec::from(parts.next().unwrap_or_default());
+    for part in parts {
+        match part.get(..2).and_then(|digits| u8::from_str_radix(digits, 16).ok()) {
+            Some(byte) => bytes.extend([byte].into_iter().chain(part.bytes().skip(2))),
+            None => bytes.extend("%".bytes().chain(part.bytes())),
+        }
+    }
+    String::from_utf8_lossy(&bytes).into()
 }
 
 #[cfg(test)]

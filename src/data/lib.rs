@@ -9,6 +9,9 @@
 //! test table, rows are held out by their hash. Features are scaled by statistics of the training rows alone. If members have rows of
 //! their own, a [`schema`] has these instead, from the founders' [`summary`]. [`source`] knows which files belong to a dataset.
 
+// Only the readers of Parquet and workbooks use some of what a sheet has.
+#![cfg_attr(not(feature = "tables"), allow(dead_code, unused_imports))]
+
 use std::collections::BTreeMap;
 
 use ndarray::{Array2, ArrayView1, Axis, Slice};

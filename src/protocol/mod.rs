@@ -443,6 +443,11 @@ impl Protocol {
         parts.into_iter().fold(Stats { idle, running, ..Stats::default() }, |sum, part| sum + *part)
     }
 
+    /// Whether this node has the run's key, with which it names the founders.
+    pub fn has_run_key(&self) -> bool {
+        self.run.config.run_key.is_some()
+    }
+
     /// Whether the founders are known.
     pub fn is_started(&self) -> bool {
         self.deciding.is_started()

@@ -41,7 +41,10 @@ impl Committee {
     /// The next committee among these `members`, which are in order. At least `turnover` seats are drawn with the `seed`.
     /// `None` if all members have room.
     pub fn next(&self, members: &[Origin], turnover: usize, seed: &RunId) -> Option<Committee> {
-        let origins = members.last().filter(|_| members.len() > SEATS)?.index() + 1;
+        if members.len() <= SEATS {
+            return None;
+        }
+        let origins = members.last()?.index() + 1;
         let mut next = self.clone();
         next.has_served.resize(origins.max(self.has_served.len()), false);
         next.seats.retain(|member| members.binary_search(member).is_ok());

@@ -1,4 +1,4 @@
-//! The files of the commands, the library and the daemon import each other in one direction only.
+//! The files of the commands, the library, the daemon and the language models import each other in one direction only.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -49,19 +49,34 @@ fn cycles(sources: &BTreeMap<String, String>) -> Vec<Vec<&str>> {
     tarjan_scc(&graph).into_iter().filter(|group| group.len() > 1).collect()
 }
 
-#[test]
-fn no_file_of_the_commands_the_library_or_the_daemon_is_part_of_an_import_cycle() {
-    let crate_root = root().join("node/src");
+/// The text of each module in these `folders` of a crate, by its path.
+fn modules(crate_root: &str, folders: &[&str]) -> BTreeMap<String, String> {
+    let crate_root = root().join(crate_root);
     let mut modules = BTreeMap::new();
-    let folders = ["cli", "study", "jobs", "library", "member", "loss", "daemon"];
     for file in folders.iter().flat_map(|name| sources(&crate_root.join(name))) {
         let path = file.strip_prefix(&crate_root).unwrap().with_extension("");
         let names = path.iter().map(|name| name.to_str().unwrap()).filter(|name| *name != "mod");
         modules.insert(Vec::from_iter(names).join("::"), std::fs::read_to_string(&file).unwrap());
     }
-    assert!(
-        modules.contains_key("cli::train::join") && modules.contains_key("daemon::report::api")
-    );
+    modules
+}
+
+#[test]
+fn no_file_of_the_commands_the_library_or_the_daemon_is_part_of_an_import_cycle() {
+    let folders =
+        "cli study jobs launch flags library member daemon cost prepare description config loss";
+    let modules = modules("node/src", &Vec::from_iter(folders.split(' ')));
+    for folder in folders.split(' ') {
+        assert!(modules.contains_key(folder), "{folder}");
+    }
+    assert_eq!(cycles(&modules), Vec::<Vec<&str>>::new());
+}
+
+#[test]
+fn no_file_of_the_language_models_is_part_of_an_import_cycle() {
+    let mut modules = modules("node/language/src", &[""]);
+    modules.retain(|module, _| !module.starts_with("tests"));
+    assert!(modules.contains_key("objective::heads::backward"));
     assert_eq!(cycles(&modules), Vec::<Vec<&str>>::new());
 }
 

@@ -74,6 +74,27 @@ fn each_folder_is_in_its_table_and_uses_only_those_below_it() {
 }
 
 #[test]
+fn nothing_below_the_commands_knows_clap_or_prints() {
+    let layers = layers("### `node/`", "src/");
+    let below = layers.iter().skip_while(|layer| *layer != "terminal").skip(1);
+    let paths =
+        below.flat_map(|layer| [format!("node/src/{layer}"), format!("node/src/{layer}.rs")]);
+    let files = Vec::from_iter(
+        paths.flat_map(|path| sources(&root().join(path))).filter(|file| file.exists()),
+    );
+    assert!(files.iter().any(|file| file.ends_with("prepare/new_run.rs")));
+    for file in files {
+        let source = std::fs::read_to_string(&file).unwrap();
+        // A script's own output passes through its node.
+        let is_relay = file.ends_with("script/tail.rs");
+        let prints = ["stdout().write", "stdout().lock", "stderr().write", "stderr().lock"]
+            .iter()
+            .any(|call| source.contains(call));
+        assert!(!source.contains("clap::") && (is_relay || !prints), "{}", file.display());
+    }
+}
+
+#[test]
 fn uses_are_found_in_code_but_not_in_comments() {
     let source =
         "//! See [`crate::a`].\nuse crate::b::B;\nuse super::c;\nfn f() { super::super::d::g() }";

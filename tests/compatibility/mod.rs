@@ -3,7 +3,8 @@
 pub(crate) mod decoders;
 pub(crate) mod formats;
 pub(crate) mod golden;
-pub(crate) mod protocol_20;
+pub(crate) mod manifests;
+mod protocol_20;
 pub(crate) mod protocol_21;
 mod protocol_23;
 mod protocol_25;

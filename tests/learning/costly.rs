@@ -7,7 +7,7 @@ use rumormill::base::time::Time;
 use rumormill::model::objective::{Evaluation, Objective, Scratch, Split, TensorSpec};
 use rumormill::model::params::{End, State};
 use rumormill::spsa::costly::CallCost;
-use rumormill_node::loss::new_run;
+use rumormill_node::prepare::prepared::Prepared;
 use rumormill_node::study::simulated::{network, network_with};
 use rumormill_simulator::network::Action;
 
@@ -30,7 +30,7 @@ struct Ended {
 fn run(members: usize) -> Ended {
     let mut plan = plan(&format!("--nodes {members} --family complete --model softmax --rounds 8"));
     let founders = plan.prepared.manifest.founders.clone();
-    plan.prepared = new_run(Box::new(Regression::new()), founders, 1).unwrap();
+    plan.prepared = Prepared::of_loss(Regression::new(), founders, 1).unwrap();
     plan.prepared.pretend_cost(CallCost { call_s: 0.0, row_s: ROW_S }, SECONDS).unwrap();
     let pass_s = ROW_S * f64::from(plan.prepared.manifest.batch / 4);
     let mut network = network_with(&plan, |network| {

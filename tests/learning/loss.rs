@@ -1,7 +1,7 @@
 //! What the settings of the library's runs learn.
 
 use rumormill_node::LocalPlan;
-use rumormill_node::loss::new_run;
+use rumormill_node::prepare::prepared::Prepared;
 use rumormill_node::study::simulated;
 use rumormill_node::verdict::outcome::Outcome;
 
@@ -15,8 +15,7 @@ fn outcome(flags: &str) -> Outcome {
     let words = Vec::from_iter(flags.split(' ').map(String::from));
     let mut plan = LocalPlan::from_flags(&words, simulated::id, &[]).unwrap();
     let founders = plan.prepared.manifest.founders.clone();
-    plan.prepared = new_run(Box::new(Regression::new()), founders, ROUNDS).unwrap();
-    plan.prepared.manifest.lab = true;
+    plan.prepared = Prepared::of_loss(Regression::new(), founders, ROUNDS).unwrap();
     simulated::run(&plan, &|| false).unwrap()
 }
 

@@ -1,7 +1,7 @@
 //! How an embedded node runs and ends.
 
 use std::net::TcpListener;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
@@ -54,7 +54,8 @@ fn a_stopped_node_goes_on_from_its_directory_and_the_command_exports_that() {
 
         let run = Run::open(home.path("a")).unwrap().unwrap();
         assert!(run.is_creator());
-        let node = on_loopback(run, Regression::new()).start().await.unwrap();
+        let node =
+            Node::builder(run, Regression::new()).listen("127.0.0.1:0").start().await.unwrap();
         assert!(node.progress().await.unwrap().round > 0);
         weights = node.stop().await.unwrap();
     });
@@ -190,7 +191,8 @@ fn a_ticket_has_the_announced_address_and_leads_through_a_relay() {
         let mut ticket = TicketLine::parse(&creator.ticket().await.unwrap()).unwrap();
         ticket.addresses.retain(|address| address.to_string().contains("/p2p-circuit"));
         let run = Run::join(&ticket.to_text()).await.unwrap();
-        let friend = on_loopback(run, Regression::new()).start().await.unwrap();
+        let friend =
+            Node::builder(run, Regression::new()).listen("127.0.0.1:0").start().await.unwrap();
         assert_eq!(friend.finished().await.unwrap(), creator.finished().await.unwrap());
     });
 }
@@ -201,7 +203,8 @@ fn an_unfinished_run_of_0_7_0_goes_on() {
     let home = crate::compatibility::released::released("0.7.0/loss");
     within_patience(async {
         let run = Run::open(home.path("a")).unwrap().unwrap();
-        let creator = on_loopback(run, Regression::new()).start().await.unwrap();
+        let creator =
+            Node::builder(run, Regression::new()).listen("127.0.0.1:0").start().await.unwrap();
         let before = creator.progress().await.unwrap();
         assert!(before.round > 0 && before.members == 2, "{before:?}");
         assert!(!Run::open(home.path("b")).unwrap().unwrap().is_creator());
@@ -209,5 +212,87 @@ fn an_unfinished_run_of_0_7_0_goes_on() {
         let friend = builder.data_dir(home.path("b")).start().await.unwrap();
         reach_round(&friend, before.round + 40).await;
         assert_eq!(friend.progress().await.unwrap().members, 2);
+    });
+}
+
+#[test]
+fn members_without_a_data_directory_keep_their_votes_for_a_restart_and_can_leave() {
+    within_patience(async {
+        let start = async |run| {
+            Node::builder(run, Regression::new()).listen("127.0.0.1:0").start().await.unwrap()
+        };
+        let creator =
+            on_loopback(new_run(4, ENDLESS).await, Regression::new()).start().await.unwrap();
+        let mut friends = Vec::new();
+        for _ in 0..3 {
+            friends.push(start(join(&creator).await).await);
+        }
+        for friend in &friends {
+            reach_round(friend, 16).await;
+        }
+        friends.truncate(1);
+        for _ in 0..2 {
+            friends.push(start(join(&creator).await).await);
+        }
+        // Only three of the four founders can take the run this far.
+        let stood = creator.progress().await.unwrap().round;
+        for friend in &friends {
+            reach_round(friend, stood + 64).await;
+        }
+        assert_eq!(creator.progress().await.unwrap().members, 4);
+        for friend in friends {
+            friend.leave().await.unwrap();
+        }
+        let alone = creator.progress().await.unwrap().round;
+        reach_round(&creator, alone + 64).await;
+    });
+}
+
+#[test]
+fn dropping_the_future_of_a_new_run_stops_its_calls() {
+    let calls = Arc::new(AtomicUsize::new(0));
+    let gate = Arc::new(Mutex::new(()));
+    let closed = gate.lock().unwrap();
+    let loss = Filtered({
+        let calls = Arc::clone(&calls);
+        let gate = Arc::clone(&gate);
+        move |loss| {
+            calls.fetch_add(1, Ordering::SeqCst);
+            drop(gate.lock());
+            loss
+        }
+    });
+    // The end of the runtime waits for the work that was begun.
+    within_patience(async {
+        let called = async {
+            while calls.load(Ordering::SeqCst) == 0 {
+                tokio::time::sleep(Duration::from_millis(1)).await;
+            }
+        };
+        tokio::select! {
+            _ = Run::spsa(loss, 2, 8) => panic!("the loss has not returned"),
+            () = called => drop(closed),
+        }
+    });
+    assert_eq!(calls.load(Ordering::SeqCst), 1);
+}
+
+#[test]
+fn a_slow_loss_is_called_from_as_many_threads_as_were_asked_for() {
+    within_patience(async {
+        let [now, most] = [(); 2].map(|()| Arc::new(AtomicUsize::new(0)));
+        let seen = Arc::clone(&most);
+        let loss = Filtered(move |loss| {
+            seen.fetch_max(now.fetch_add(1, Ordering::SeqCst) + 1, Ordering::SeqCst);
+            std::thread::sleep(Duration::from_millis(1));
+            now.fetch_sub(1, Ordering::SeqCst);
+            loss
+        });
+        let node = on_loopback(new_run(1, ENDLESS).await, loss).threads(3).start().await.unwrap();
+        while most.load(Ordering::SeqCst) < 3 {
+            node.progress().await.unwrap();
+        }
+        reach_round(&node, 8).await;
+        assert_eq!(most.load(Ordering::SeqCst), 3);
     });
 }

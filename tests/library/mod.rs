@@ -3,12 +3,15 @@
 mod examples;
 mod life;
 mod refusals;
+mod rows;
 
+use std::cell::RefCell;
 use std::future::Future;
 
 use rumormill_node::{Loss, Node, NodeBuilder, Run};
+use tempfile::TempDir;
 
-use crate::support::PATIENCE;
+use crate::support::{PATIENCE, folder};
 
 /// More rounds than any test waits for.
 const ENDLESS: u64 = 1 << 22;
@@ -79,8 +82,16 @@ fn within_patience(test: impl Future<Output = ()>) {
     runtime.block_on(async { tokio::time::timeout(PATIENCE, test).await }).expect("the test hangs");
 }
 
+thread_local! {
+    /// The data directories of a test's nodes. A node without one would keep its vote in the user's folder.
+    static FOLDERS: RefCell<Vec<TempDir>> = RefCell::default();
+}
+
 fn on_loopback(run: Run, loss: impl Loss) -> NodeBuilder {
-    Node::builder(run, loss).listen("127.0.0.1:0")
+    let folder = folder();
+    let builder = Node::builder(run, loss).listen("127.0.0.1:0").data_dir(folder.path());
+    FOLDERS.with_borrow_mut(|folders| folders.push(folder));
+    builder
 }
 
 async fn new_run(members: usize, rounds: u64) -> Run {

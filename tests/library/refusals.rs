@@ -3,7 +3,7 @@
 use std::net::TcpListener;
 use std::sync::atomic::{AtomicU32, Ordering};
 
-use rumormill_node::{Error, Node, Run};
+use rumormill_node::{Error, Loss, Node, Run};
 
 use super::{ENDLESS, Filtered, Regression, join, new_run, on_loopback, within_patience};
 use crate::support::{Home, Running};
@@ -27,6 +27,28 @@ fn a_node_with_another_loss_is_refused_with_the_cause() {
         assert_eq!(creator.progress().await.unwrap().members, 0);
         let rounded = Filtered(|loss| f64::from(loss as f32));
         on_loopback(join(&creator).await, rounded).start().await.map(drop).unwrap();
+    });
+}
+
+#[test]
+fn losses_are_compared_whatever_is_added_to_them() {
+    within_patience(async {
+        let joins = async |ours: fn(f64) -> f64, theirs: fn(f64) -> f64| {
+            let run = Run::spsa(Filtered(ours), 2, ENDLESS).await.unwrap();
+            let creator = on_loopback(run, Filtered(ours)).start().await.unwrap();
+            on_loopback(join(&creator).await, Filtered(theirs)).start().await.map(drop)
+        };
+        let other = joins(|loss| 1000.0 + loss, |loss| 1000.0 + 1.1 * loss).await;
+        assert!(matches!(other, Err(Error::OtherLoss { .. })), "{other:?}");
+        assert_eq!(
+            joins(|loss| 1000.0 + loss, |loss| f64::from(1000.0 + loss as f32)).await,
+            Ok(())
+        );
+        fn from_zero(loss: f64) -> f64 {
+            let rows = Vec::from_iter((0..64).map(|row| row * 499 / 63));
+            loss - Regression::new().loss(&[0.0; 20], &rows)
+        }
+        assert_eq!(joins(from_zero, |loss| from_zero(loss) + 1e-9).await, Ok(()));
     });
 }
 

@@ -3,6 +3,7 @@
 pub(crate) mod daemon;
 mod ending;
 pub(crate) mod fault;
+mod graph;
 mod hosts;
 mod kubo;
 pub(crate) mod limits;

@@ -13,7 +13,7 @@ use rumormill::model::objective::{Scratch, Split};
 use rumormill::protocol::Stats;
 use rumormill::spsa::costly::CallCost;
 use rumormill_node::LocalPlan;
-use rumormill_node::loss::new_run;
+use rumormill_node::prepare::prepared::Prepared;
 use rumormill_node::study::simulated::{self, Network};
 use rumormill_simulator::network::Charges;
 
@@ -63,13 +63,14 @@ fn network(args: &Args, costly: Option<&Arc<Softmax>>, seed: u64) -> Result<(Net
     let mut plan = LocalPlan::from_flags(&flags, simulated::id, &[])?;
     if let Some(loss) = costly {
         let founders = plan.prepared.manifest.founders.clone();
-        plan.prepared = new_run(Box::new(Arc::clone(loss)), founders, 1)?;
+        plan.prepared = Prepared::of_loss(Arc::clone(loss), founders, 1)?;
         plan.prepared.manifest.seed = seed;
-        plan.prepared.manifest.lab = true;
         let cost = CallCost { call_s: 0.0, row_s: args.row_ms / 1000.0 };
         plan.prepared.pretend_cost(cost, args.seconds)?;
     }
-    if let Some(settings) = plan.prepared.manifest.spsa.as_mut().filter(|_| args.no_committee) {
+    if args.no_committee
+        && let Some(settings) = &mut plan.prepared.manifest.spsa
+    {
         settings.committee = false;
     }
     let rows = plan.prepared.manifest.batch.div_ceil(4);

@@ -269,7 +269,8 @@ impl Adapted {
             Some(index) => values = values_of(state, index, None),
             None => folder.values(name, shape, &mut values)?,
         }
-        let (down, up) = (values_of(state, self.down, None), values_of(state, self.up, None));
+        let down = values_of(state, self.down, None);
+        let up = values_of(state, self.up, None);
         let inputs = shape[1];
         let rank = down.len() / inputs;
         for (row, up) in values.chunks_exact_mut(inputs).zip(up.chunks_exact(rank)) {

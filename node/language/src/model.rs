@@ -111,7 +111,7 @@ impl<M> Model<M> {
         if let Some(types) = self.types.as_ref().filter(|types| types.trained.is_some()) {
             // All tokens are of the first type. The gradient of the other types is zero.
             let (mut sum, width) = (vec![0.0; types.elem_count()], types.dim(1)?);
-            op::with(&grads, |dy| kernel::backward::add_columns(dy, &mut sum[..width]))?;
+            op::with(&grads, |dy| kernel::add_columns(dy, &mut sum[..width]))?;
             parts.add_vector(types, sum);
         }
         Ok(grads)

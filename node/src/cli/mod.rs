@@ -144,7 +144,7 @@ fn parse() -> clap::error::Result<Cli> {
 
 /// Runs the program.
 pub fn main() -> ExitCode {
-    crate::console::own_stderr();
+    crate::terminal::own_stderr();
     crate::system::main(run)
 }
 
@@ -216,13 +216,13 @@ fn run() -> ExitCode {
         #[cfg(feature = "language")]
         Command::Chat(args) => model::chat::run(args),
         #[cfg(not(feature = "language"))]
-        Command::Chat { .. } => Err(anyhow::anyhow!(crate::config::language::ABSENT)),
+        Command::Chat { .. } => Err(anyhow::anyhow!(crate::config::hub::ABSENT)),
         Command::Verify(args) => model::verify::run(args),
         Command::Topology(args) => topology::run(args),
         Command::Completions { shell } => completions(*shell),
         Command::Man { folder } => manual(folder),
         Command::Reference => {
-            crate::console::print(&help::reference(&help::full(Cli::command()))).map(|()| 0)
+            crate::terminal::print(&help::reference(&help::full(Cli::command()))).map(|()| 0)
         }
     };
     match result {
@@ -237,7 +237,7 @@ fn run() -> ExitCode {
 fn completions(shell: clap_complete::Shell) -> Result<u8> {
     let mut script = Vec::new();
     clap_complete::generate(shell, &mut Cli::command(), "rumormill", &mut script);
-    crate::console::print(&String::from_utf8_lossy(&script))?;
+    crate::terminal::print(&String::from_utf8_lossy(&script))?;
     Ok(0)
 }
 

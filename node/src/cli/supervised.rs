@@ -10,7 +10,7 @@ use rumormill_supervisor::{DEADLINES, Restarts, Settings};
 
 use crate::console::refuse_if;
 use crate::driver::{self, Command, End};
-use crate::member::command_line::{CRASHES, repeated};
+use crate::launch::command_line::{CRASHES, repeated};
 use crate::member::directory::home;
 
 /// The variable with the seconds that are left of `--timeout`.

@@ -9,7 +9,7 @@ use rumormill_topology::family::{Family, Parameters, generate};
 use rumormill_topology::format::{Format, write};
 use rumormill_topology::report::Report;
 
-use crate::config::topology::read;
+use crate::description::graph::read;
 use crate::storage::file::write_atomically;
 
 /// Check, generate, convert and draw communication graphs.
@@ -100,9 +100,9 @@ pub(super) fn run(args: &TopologyArgs) -> Result<u8> {
                 say!("computing {part} of {} nodes", topology.node_count());
             });
             if *json {
-                crate::console::print(&(report.to_json() + "\n"))?;
+                crate::terminal::print(&(report.to_json() + "\n"))?;
             } else {
-                crate::console::print(&report.to_string())?;
+                crate::terminal::print(&report.to_string())?;
             }
             Ok(u8::from(!topology.is_connected()))
         }
@@ -132,7 +132,7 @@ fn make(args: &GenerateArgs) -> Result<u8> {
         Some(out) => save(&topology, out, args.format)?,
         None => {
             let format = args.format.unwrap_or(Format::PetgraphJson);
-            crate::console::print(&write(&topology, format)?)?;
+            crate::terminal::print(&write(&topology, format)?)?;
         }
     }
     Ok(0)

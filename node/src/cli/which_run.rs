@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use anyhow::{Context, Result};
 
 use crate::config::run_file::RunFile;
-use crate::member::command_line;
+use crate::launch::command_line;
 use crate::member::directory::home;
 use crate::storage::file::{newest, oldest};
 use crate::storage::log::LOG_NAME;

@@ -166,7 +166,7 @@ pub fn unpack(bytes: &[u8], folder: &Path, inputs: &mut Inputs) -> Result<bool> 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::config::language::look;
+    use crate::config::look::look;
     use rumormill::data::kind::DecimalMark;
     use rumormill::data::source::DataFormat;
 

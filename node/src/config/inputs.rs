@@ -1,8 +1,6 @@
 //! What a node learns from, and how it reads that.
 
-use std::fmt::Display;
 use std::path::Path;
-use std::str::FromStr;
 use std::sync::Arc;
 
 use rumormill::data::cells::{Columns, Missing};
@@ -12,10 +10,12 @@ use rumormill::model::objective::ModelSpec;
 use rumormill::model::objective::device::Device;
 use rumormill::model::objective::language::{LanguageSpec, LanguageTask};
 use rumormill::run::manifest::Manifest;
-use serde::{Deserialize, Deserializer, Serialize, Serializer};
+use serde::{Deserialize, Serialize};
 use smart_default::SmartDefault;
 
 use crate::black_box::Shared;
+use crate::config::settings::settings;
+use crate::config::text;
 use crate::program::Program;
 use crate::script::Session;
 
@@ -31,119 +31,96 @@ pub enum YesOrNo {
 
 rumormill::base::named!(YesOrNo, "answer");
 
-/// What a node learns from, and how it reads that: flags of all commands that train, and keys of `[node]` in `run.toml`.
-#[derive(Clone, Debug, SmartDefault, PartialEq, clap::Args, Serialize, Deserialize)]
-#[serde(default, deny_unknown_fields)]
-pub struct Inputs {
-    /// Dataset: `digits` (built in), a table (.csv, .tsv, .xlsx, .jsonl, .parquet, or a folder of Parquet files), a .libsvm file, or a folder of MNIST-style idx files
-    #[arg(long, env = "RUMORMILL_DATA")]
-    #[default(DIGITS.into())]
-    pub data: String,
-    /// File of held-out rows (otherwise 20 % of the rows are held out, and at most about 2000 texts)
-    #[arg(long, value_name = "FILE")]
-    #[serde(with = "text")]
-    pub test: Option<String>,
-    /// Format of the data file, overriding its suffix: csv, libsvm, idx
-    #[arg(long)]
-    #[serde(with = "text")]
-    pub format: Option<DataFormat>,
-    /// A pretrained transformer: a folder with config.json, safetensors and tokenizer.json, hub:OWNER/NAME[@REVISION],
-    /// a .gguf file, or a llama2.c .bin; --data must then be a table of texts, conversations, or a .txt file
-    #[allow(rustdoc::broken_intra_doc_links, reason = "the brackets are for the help")]
-    #[arg(long, value_name = "PATH", env = "RUMORMILL_WEIGHTS")]
-    #[serde(with = "text")]
-    pub weights: Option<String>,
-    /// File of the base model, if the run continues another one
-    // Only files have this key. The hidden flag is here for its help.
-    #[arg(long, hide = true)]
-    #[serde(with = "text", skip_serializing_if = "Option::is_none")]
-    pub base: Option<String>,
-    /// Device that runs the model: cpu, or in a build with the feature `cuda` an NVIDIA GPU, cuda or cuda:N
-    #[arg(long, value_name = "DEVICE")]
-    #[serde(with = "text", skip_serializing_if = "Option::is_none")]
-    pub device: Option<Device>,
-    /// Learn from rewards instead of answers: exact or f1 (compared with the row's answer), regex:EXPRESSION, length:WORDS,
-    /// or a command that reads answers as lines of JSON and writes a number for each
-    // It comes from the command line alone. Otherwise a run file from someone else could start programs here.
-    #[arg(long, value_name = "REWARD|COMMAND")]
-    #[serde(skip)]
-    pub reward: Option<String>,
-    /// A command that has the model and the data, and computes losses and gradients. `-` is the program that has started this
-    /// one, as the Python package does
-    // It comes from the command line alone, as `reward` does.
-    #[arg(long, value_name = "COMMAND", conflicts_with_all = ["data", "test", "weights", "reward", "device"])]
-    #[serde(skip)]
-    pub program: Option<Program>,
-    /// Seconds that this program may take for an answer [default: 300]
-    #[arg(long, value_name = "SECONDS", requires = "program", value_parser = clap::value_parser!(u32).range(1..))]
-    #[serde(skip)]
-    pub program_timeout: Option<u32>,
-    /// Minimize the number that the program after -- prints for a line with a seed and the
-    /// parameters. The table has a row for each parameter, with the columns name and value, and
-    /// perhaps sigma, min, max and type. It can also be a list of Fishtest or OpenBench. `-` is the
-    /// program that has started this one
-    #[arg(long, value_name = "TABLE", requires = "script")]
-    #[serde(skip)]
-    pub minimize: Option<String>,
-    /// Calls of that program that a node makes at once [default: one per core; in `local`, the nodes share the cores]
-    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u16).range(1..=1024))]
-    #[serde(skip)]
-    pub workers: Option<u16>,
-    /// Seconds that a call of that program may take. One that takes ten times longer than usual is dropped sooner [default: 300]
-    #[arg(long, value_name = "SECONDS", value_parser = clap::value_parser!(u32).range(1..))]
-    #[serde(skip)]
-    pub call_timeout: Option<u32>,
-    /// That program, once it runs.
-    #[arg(skip)]
-    #[serde(skip)]
-    pub function: Shared,
-    /// A training script with its own loop, optimizer and data, such as `python train.py`. {member} stands for its number on this
-    /// machine. `-` is the script that has started this program, as `rumormill.together` does
-    // It comes from the command line alone, as `reward` does.
-    #[arg(last = true, value_name = "SCRIPT", conflicts_with_all = ["data", "test", "weights", "reward", "device", "program"])]
-    #[serde(skip)]
-    pub script: Vec<String>,
-    /// This machine's script orthogonalizes its steps even if its rows are not fresh. In a new run
-    /// of the sparse method, a built-in model does so even on a table
-    #[arg(long)]
-    #[serde(skip)]
-    pub orthogonalize: bool,
-    /// The connection to this script, once it has taken its first step.
-    #[arg(skip)]
-    #[serde(skip)]
-    pub session: Option<Arc<Session>>,
-    /// Whether folders are read as release 0.4.0 did it ([`Columns::is_one_table`]).
-    #[arg(skip)]
-    #[serde(skip)]
-    pub is_one_table: bool,
-    /// Sheet of a workbook, by name or by number from 1 (default: the first visible one that has a table)
-    #[arg(long, value_name = "SHEET")]
-    #[serde(with = "text", skip_serializing_if = "Option::is_none")]
-    pub sheet: Option<String>,
-    /// Column of the texts, by name or by number from 1. Several ones, separated by commas, are joined
-    #[arg(long, value_name = "COLUMN")]
-    #[serde(with = "text")]
-    pub text_column: Option<String>,
-    /// Column of the labels, by name or by number from 1 (default: the last one; for texts, the header decides)
-    #[arg(long, value_name = "COLUMN")]
-    #[serde(with = "text")]
-    pub label_column: Option<String>,
-    /// Whether the first line of the data file names the columns: yes or no (default: the file decides)
-    #[arg(long, value_name = "YES|NO")]
-    #[serde(with = "text", skip_serializing_if = "Option::is_none")]
-    pub header: Option<YesOrNo>,
-    /// What becomes of empty cells: mean (default: the column's mean, and a row without a label is left out), drop (leaves out the row), error
-    #[arg(long, value_name = "WAY")]
-    #[serde(with = "text", skip_serializing_if = "Option::is_none")]
-    pub missing: Option<Missing>,
-    /// What separates the decimals of numbers: point (1,234.5) or comma (1.234,5) (default: the file decides)
-    #[arg(long, value_name = "MARK")]
-    #[serde(with = "text", skip_serializing_if = "Option::is_none")]
-    pub decimal: Option<DecimalMark>,
-    /// Columns to leave out, by name or by number from 1, separated by commas
-    #[arg(long, value_name = "COLUMNS", value_delimiter = ',')]
-    #[serde(skip_serializing_if = "Vec::is_empty")]
-    pub ignore_columns: Vec<String>,
+settings! {
+    /// What a node learns from, and how it reads that: flags of all commands that train, and keys of `[node]` in `run.toml`.
+    #[derive(Clone, Debug, SmartDefault, PartialEq, Serialize, Deserialize)]
+    #[serde(default, deny_unknown_fields)]
+    pub struct Inputs {
+        /// Dataset: `digits` (built in), a table (.csv, .tsv, .xlsx, .jsonl, .parquet, or a folder of Parquet files), a .libsvm file, or a folder of MNIST-style idx files
+        #[default(DIGITS.into())]
+        pub data: String,
+        /// File of held-out rows (otherwise 20 % of the rows are held out, and at most about 2000 texts)
+        #[serde(with = "text")]
+        pub test: Option<String>,
+        /// Format of the data file, overriding its suffix: csv, libsvm, idx
+        #[serde(with = "text")]
+        pub format: Option<DataFormat>,
+        /// A pretrained transformer: a folder with config.json, safetensors and tokenizer.json, hub:OWNER/NAME[@REVISION],
+        /// a .gguf file, or a llama2.c .bin; --data must then be a table of texts, conversations, or a .txt file
+        #[allow(rustdoc::broken_intra_doc_links, reason = "the brackets are for the help")]
+        #[serde(with = "text")]
+        pub weights: Option<String>,
+        /// File of the base model, if the run continues another one
+        #[serde(with = "text", skip_serializing_if = "Option::is_none")]
+        pub base: Option<String>,
+        /// Device that runs the model: cpu, or in a build with the feature `cuda` an NVIDIA GPU, cuda or cuda:N
+        #[serde(with = "text", skip_serializing_if = "Option::is_none")]
+        pub device: Option<Device>,
+        /// Learn from rewards instead of answers: exact or f1 (compared with the row's answer), regex:EXPRESSION, length:WORDS,
+        /// or a command that reads answers as lines of JSON and writes a number for each
+        // It comes from the command line alone. Otherwise a run file from someone else could start programs here.
+        #[serde(skip)]
+        pub reward: Option<String>,
+        /// A command that has the model and the data, and computes losses and gradients. `-` is the program that has started this
+        /// one, as the Python package does
+        // It comes from the command line alone, as `reward` does.
+        #[serde(skip)]
+        pub program: Option<Program>,
+        /// Seconds that this program may take for an answer [default: 300]
+        #[serde(skip)]
+        pub program_timeout: Option<u32>,
+        /// Minimize the number that the program after -- prints for a line with a seed and the
+        /// parameters. The table has a row for each parameter, with the columns name and value, and
+        /// perhaps sigma, min, max and type. It can also be a list of Fishtest or OpenBench. `-` is the
+        /// program that has started this one
+        #[serde(skip)]
+        pub minimize: Option<String>,
+        /// Calls of that program that a node makes at once [default: one per core; in `local`, the nodes share the cores]
+        #[serde(skip)]
+        pub workers: Option<u16>,
+        /// Seconds that a call of that program may take. One that takes ten times longer than usual is dropped sooner [default: 300]
+        #[serde(skip)]
+        pub call_timeout: Option<u32>,
+        /// That program, once it runs.
+        #[serde(skip)]
+        pub function: Shared,
+        /// A training script with its own loop, optimizer and data, such as `python train.py`. {member} stands for its number on this
+        /// machine. `-` is the script that has started this program, as `rumormill.together` does
+        // It comes from the command line alone, as `reward` does.
+        #[serde(skip)]
+        pub script: Vec<String>,
+        /// This machine's script orthogonalizes its steps even if its rows are not fresh. In a new run
+        /// of the sparse method, a built-in model does so even on a table
+        #[serde(skip)]
+        pub orthogonalize: bool,
+        /// The connection to this script, once it has taken its first step.
+        #[serde(skip)]
+        pub session: Option<Arc<Session>>,
+        /// Whether folders are read as release 0.4.0 did it ([`Columns::is_one_table`]).
+        #[serde(skip)]
+        pub is_one_table: bool,
+        /// Sheet of a workbook, by name or by number from 1 (default: the first visible one that has a table)
+        #[serde(with = "text", skip_serializing_if = "Option::is_none")]
+        pub sheet: Option<String>,
+        /// Column of the texts, by name or by number from 1. Several ones, separated by commas, are joined
+        #[serde(with = "text")]
+        pub text_column: Option<String>,
+        /// Column of the labels, by name or by number from 1 (default: the last one; for texts, the header decides)
+        #[serde(with = "text")]
+        pub label_column: Option<String>,
+        /// Whether the first line of the data file names the columns: yes or no (default: the file decides)
+        #[serde(with = "text", skip_serializing_if = "Option::is_none")]
+        pub header: Option<YesOrNo>,
+        /// What becomes of empty cells: mean (default: the column's mean, and a row without a label is left out), drop (leaves out the row), error
+        #[serde(with = "text", skip_serializing_if = "Option::is_none")]
+        pub missing: Option<Missing>,
+        /// What separates the decimals of numbers: point (1,234.5) or comma (1.234,5) (default: the file decides)
+        #[serde(with = "text", skip_serializing_if = "Option::is_none")]
+        pub decimal: Option<DecimalMark>,
+        /// Columns to leave out, by name or by number from 1, separated by commas
+        #[serde(skip_serializing_if = "Vec::is_empty")]
+        pub ignore_columns: Vec<String>,
+    }
 }
 
 impl Inputs {
@@ -235,27 +212,6 @@ impl Inputs {
                 is_one_table: self.is_one_table,
                 ..Columns::default()
             },
-        }
-    }
-}
-
-/// Optional values as texts in a file. An empty text stands for none.
-pub(super) mod text {
-    use super::*;
-
-    pub(crate) fn serialize<T: Display, S: Serializer>(
-        value: &Option<T>,
-        serializer: S,
-    ) -> Result<S::Ok, S::Error> {
-        serializer.collect_str(&value.as_ref().map(T::to_string).unwrap_or_default())
-    }
-
-    pub(crate) fn deserialize<'de, T: FromStr<Err: Display>, D: Deserializer<'de>>(
-        deserializer: D,
-    ) -> Result<Option<T>, D::Error> {
-        match &*String::deserialize(deserializer)? {
-            "" => Ok(None),
-            text => text.parse().map(Some).map_err(serde::de::Error::custom),
         }
     }
 }

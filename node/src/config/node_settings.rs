@@ -3,7 +3,6 @@
 use std::fmt::Display;
 use std::path::Path;
 
-use clap::{ArgAction, Args};
 use libp2p::Multiaddr;
 use rumormill::protocol::CatchUp;
 use serde::de::Error;
@@ -13,7 +12,9 @@ use smart_default::SmartDefault;
 use crate::config::address;
 use crate::config::amount::{Bytes, Rate};
 use crate::config::gradient::GradientChoice;
-use crate::config::inputs::{Inputs, text};
+use crate::config::inputs::Inputs;
+use crate::config::settings::{Settings, settings};
+use crate::config::text;
 use crate::storage::log::Sync;
 
 /// A node's own settings: the `[node]` table of `run.toml`.
@@ -36,84 +37,67 @@ impl NodeSettings {
     }
 }
 
-/// How a node takes part in a run: flags of `node`, `join` and `share`, and keys of `[node]` in `run.toml`.
-///
-/// Hidden flags are for keys that only the file usually has. So all help stands here.
-#[derive(Clone, Debug, SmartDefault, PartialEq, clap::Args, Serialize, Deserialize)]
-#[serde(default, deny_unknown_fields)]
-pub struct Participation {
-    /// Address to listen on; may be given several times. Port 0: a free one, which is kept in the data directory
-    #[arg(long, value_name = "ADDRESS", env = "RUMORMILL_LISTEN", value_delimiter = ',', value_parser = address::parse_listen)]
-    #[serde(deserialize_with = "listen")]
-    #[default(ANY.map(|address| address.parse().expect("valid")).into())]
-    pub listen: Vec<Multiaddr>,
-    /// Addresses of other nodes: HOST:PORT, or /ip4/192.0.2.7/tcp/4001/p2p/12D3…
-    #[arg(long, hide = true, value_parser = address::parse)]
-    #[serde(deserialize_with = "addresses")]
-    pub peers: Vec<Multiaddr>,
-    /// Relays through which others reach this node; it also finds some by itself
-    #[arg(long, hide = true, value_parser = address::parse)]
-    #[serde(deserialize_with = "addresses")]
-    pub relays: Vec<Multiaddr>,
-    /// Find nodes on the local network
-    #[arg(long, hide = true, action = ArgAction::Set)]
-    #[default(true)]
-    pub mdns: bool,
-    /// Find nodes through nodes that are already known
-    #[arg(long, hide = true, action = ArgAction::Set)]
-    #[default(true)]
-    pub kad: bool,
-    /// Reach nodes behind routers, and be reached there: relays, hole punching and UPnP
-    #[arg(long, hide = true, action = ArgAction::Set)]
-    #[default(true)]
-    pub nat: bool,
-    /// Connections that the node opens itself; it accepts more
-    #[arg(long, hide = true)]
-    #[default(8)]
-    pub neighbors: usize,
-    /// How this node measures projected gradients: backprop, probe (it only runs the model forwards), auto (backprop if the model and the
-    /// memory allow it)
-    #[arg(long)]
-    #[default(GradientChoice::Auto)]
-    pub gradient: GradientChoice,
-    /// Exchanges per second on an average edge; 0: adapted to the speed of the measurements
-    #[arg(long = "edge-rate", value_name = "RATE")]
-    pub edge_rate_per_s: f64,
-    /// Mean rate of the Poisson clock for gradients, per second. An event is a whole round, with all its probes or local steps,
-    /// but only a quarter of one at a node that probes in the subspace method. With the sparse
-    /// method, it limits the steps per second. 0: as fast as the node computes
-    #[arg(long = "gradient-rate", value_name = "RATE")]
-    pub gradient_rate_per_s: f64,
-    /// Seconds between two checkpoints, which make a restart short; 0: only at the end
-    #[arg(long, hide = true)]
-    #[default(60.0)]
-    pub checkpoint_s: f64,
-    /// How a node that is far behind catches up: history (it checks and replays everything), checkpoint (it begins with
-    /// the model that the voters have signed), auto (the faster way)
-    #[arg(long, value_name = "WAY")]
-    #[default(CatchUp::Auto)]
-    pub catch_up: CatchUp,
-    /// Interval, in certified heights, at which old history is dropped; 0 keeps everything
-    #[arg(long, value_name = "HEIGHTS")]
-    #[default(256)]
-    pub retain_heights: u64,
-    /// What the disk must confirm before the node sends it: always (all that it signs), votes (only its votes)
-    #[arg(long)]
-    #[default(Sync::Always)]
-    pub sync: Sync,
-    /// What this node may send per second, such as 2Mbit/s or 250kB/s
-    #[arg(long, value_name = "RATE")]
-    #[serde(with = "text", skip_serializing_if = "Option::is_none")]
-    pub up_limit: Option<Rate>,
-    /// What this node may send in a calendar month (UTC), such as 20GB. After that it only follows the run, and keeps its vote
-    #[arg(long, value_name = "SIZE")]
-    #[serde(with = "text", skip_serializing_if = "Option::is_none")]
-    pub traffic_per_month: Option<Bytes>,
-    /// What this node may write to its disk per day, such as 5GB, or none. It rests between heights to keep this [default: 1GB in
-    /// runs of ten million gradients or more, unless they end within a week; otherwise none]
-    #[arg(long, value_name = "SIZE")]
-    #[serde(with = "text", skip_serializing_if = "Option::is_none")]
-    pub writes_per_day: Option<Bytes>,
+settings! {
+    /// How a node takes part in a run: flags of `node`, `join` and `share`, and keys of `[node]` in `run.toml`.
+    #[derive(Clone, Debug, SmartDefault, PartialEq, Serialize, Deserialize)]
+    #[serde(default, deny_unknown_fields)]
+    pub struct Participation {
+        /// Address to listen on; may be given several times. Port 0: a free one, which is kept in the data directory
+        #[serde(deserialize_with = "listen")]
+        #[default(ANY.map(|address| address.parse().expect("valid")).into())]
+        pub listen: Vec<Multiaddr>,
+        /// Addresses of other nodes: HOST:PORT, or /ip4/192.0.2.7/tcp/4001/p2p/12D3…
+        #[serde(deserialize_with = "addresses")]
+        pub peers: Vec<Multiaddr>,
+        /// Relays through which others reach this node; it also finds some by itself
+        #[serde(deserialize_with = "addresses")]
+        pub relays: Vec<Multiaddr>,
+        /// Find nodes on the local network
+        #[default(true)]
+        pub mdns: bool,
+        /// Find nodes through nodes that are already known
+        #[default(true)]
+        pub kad: bool,
+        /// Reach nodes behind routers, and be reached there: relays, hole punching and UPnP
+        #[default(true)]
+        pub nat: bool,
+        /// Connections that the node opens itself; it accepts more
+        #[default(8)]
+        pub neighbors: usize,
+        /// How this node measures projected gradients: backprop, probe (it only runs the model forwards), auto (backprop if the model and the
+        /// memory allow it)
+        #[default(GradientChoice::Auto)]
+        pub gradient: GradientChoice,
+        /// Exchanges per second on an average edge; 0: adapted to the speed of the measurements
+        pub edge_rate_per_s: f64,
+        /// Mean rate of the Poisson clock for gradients, per second. An event is a whole round, with all its probes or local steps,
+        /// but only a quarter of one at a node that probes in the subspace method. With the sparse
+        /// method, it limits the steps per second. 0: as fast as the node computes
+        pub gradient_rate_per_s: f64,
+        /// Seconds between two checkpoints, which make a restart short; 0: only at the end
+        #[default(60.0)]
+        pub checkpoint_s: f64,
+        /// How a node that is far behind catches up: history (it checks and replays everything), checkpoint (it begins with
+        /// the model that the voters have signed), auto (the faster way)
+        #[default(CatchUp::Auto)]
+        pub catch_up: CatchUp,
+        /// Interval, in certified heights, at which old history is dropped; 0 keeps everything
+        #[default(256)]
+        pub retain_heights: u64,
+        /// What the disk must confirm before the node sends it: always (all that it signs), votes (only its votes)
+        #[default(Sync::Always)]
+        pub sync: Sync,
+        /// What this node may send per second, such as 2Mbit/s or 250kB/s
+        #[serde(with = "text", skip_serializing_if = "Option::is_none")]
+        pub up_limit: Option<Rate>,
+        /// What this node may send in a calendar month (UTC), such as 20GB. After that it only follows the run, and keeps its vote
+        #[serde(with = "text", skip_serializing_if = "Option::is_none")]
+        pub traffic_per_month: Option<Bytes>,
+        /// What this node may write to its disk per day, such as 5GB, or none. It rests between heights to keep this [default: 1GB in
+        /// runs of ten million gradients or more, unless they end within a week; otherwise none]
+        #[serde(with = "text", skip_serializing_if = "Option::is_none")]
+        pub writes_per_day: Option<Bytes>,
+    }
 }
 
 /// Any port of all interfaces.
@@ -138,16 +122,10 @@ impl TryFrom<toml::Table> for NodeSettings {
 }
 
 /// The keys of these settings, with their help.
-fn help<T: Args>() -> impl Iterator<Item = (String, String)> {
-    let command = T::augment_args_for_update(clap::Command::new(""));
-    let help: Vec<_> = command
-        .get_arguments()
-        .map(|argument| {
-            (argument.get_id().to_string(), argument.get_help().map(|help| help.to_string()))
-        })
-        .collect();
+fn help<T: Settings>() -> impl Iterator<Item = (String, String)> {
     let sentence = |help: String| if help.ends_with('…') { help } else { help + "." };
-    help.into_iter().map(move |(key, help)| (key, sentence(help.unwrap_or_default())))
+    let keys = T::FIELDS.iter().filter(|field| field.is_key);
+    keys.map(move |field| (field.name.to_owned(), sentence(field.help())))
 }
 
 /// The comment above each key of `[node]`.

@@ -120,6 +120,7 @@ impl Daemon {
             let quality = Quality { train_loss, test: report.test.clone(), took: Duration::ZERO };
             let age = self.life.started.elapsed();
             history.note_quality(&self.protocol, &mut self.disk, age, quality);
+            #[cfg(feature = "cli")]
             history.draw(&self.protocol);
         }
         let refusal = self.refusal();

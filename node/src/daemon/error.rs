@@ -36,6 +36,14 @@ pub enum DaemonError {
          an empty folder with --data-dir"
     )]
     Twin,
+    /// The run has started with another node in this one's place in its graph.
+    #[error(
+        "the name {0} is taken: the run has started with another node of that name, and only that node's data directory can take part as {0}"
+    )]
+    NameTaken(String),
+    /// A user's attack has failed.
+    #[error("{0}; this node has stopped, and goes on if it is started again")]
+    Attack(String),
     /// The fault cannot be injected. The node behaves.
     #[error("cannot inject the fault: {0}")]
     Fault(String),

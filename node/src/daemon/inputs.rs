@@ -12,6 +12,7 @@ use tracing::{debug, error, info, warn};
 
 use crate::daemon::compute::trainer::Measured;
 use crate::daemon::error::DaemonError;
+use crate::daemon::peers::graph::{may_link, taken_name};
 use crate::daemon::peers::presence::heir;
 use crate::daemon::peers::{Pending, budget};
 use crate::daemon::report::api::{self, Answer, Call};
@@ -168,7 +169,7 @@ impl Daemon {
                 self.features.hear(&self.protocol, node, &text);
                 Response::Nothing
             }
-            Ok(Request::Addresses) => self.peers.member_addresses(&self.protocol),
+            Ok(Request::Addresses) => self.peers.member_addresses(&self.protocol, &node),
             Ok(Request::Manifest) => {
                 self.reports.note_visitor(&self.protocol);
                 Response::Manifest(Box::new(self.protocol.manifest().clone()))
@@ -207,10 +208,28 @@ impl Daemon {
 
     pub(super) fn link(&mut self, node: NodeId) -> Result<(), DaemonError> {
         let Some(peer) = peer_of(node) else { return Ok(()) };
+        if !may_link(&self.protocol, &node) {
+            return Ok(());
+        }
         self.peers.links.insert(node, peer);
         self.feed(Input::Connected(node))?;
         self.presence.on_present(&self.protocol, &mut self.network, &self.names, node);
         self.names.meet(&node);
+        Ok(())
+    }
+
+    /// Ends the links from before the run's start that its graph does not have.
+    pub(super) fn keep_to_graph(&mut self) -> Result<(), DaemonError> {
+        if self.protocol.manifest().graph.is_none() {
+            return Ok(());
+        }
+        if let Some(name) = taken_name(&self.protocol) {
+            return Err(DaemonError::NameTaken(name));
+        }
+        let others = self.peers.links.extract_if(.., |node, _| !may_link(&self.protocol, node));
+        for (node, _) in Vec::from_iter(others) {
+            self.feed(Input::Disconnected(node))?;
+        }
         Ok(())
     }
 

@@ -176,6 +176,7 @@ impl Daemon {
             self.compute.take_shard(&self.protocol)?;
         }
         if matches!(event, Event::Started { .. }) {
+            self.reports.publish_need(&self.protocol);
             self.faults
                 .misbehave(&self.protocol, &self.compute, &self.peers)
                 .map_err(DaemonError::Fault)?;

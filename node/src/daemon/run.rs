@@ -48,6 +48,7 @@ impl Daemon {
                 "this run has ended before, so nothing is trained; `node --stay` serves its model to members that lack it. Its creator can go on from its model with `share --train-on`, or name a new file for a new run, as in `share --run new.toml`"
             );
         }
+        self.reports.publish_need(&self.protocol);
         self.begin_script()?;
         if self.life.abstains {
             self.feed(Input::Follow(true))?;
@@ -138,6 +139,8 @@ impl Daemon {
         while let Some(event) = self.links.take_due(Instant::now()) {
             self.on_arrival(event)?;
         }
+        self.keep_to_graph()?;
+        self.faults.works().map_err(DaemonError::Attack)?;
         self.protocol.set_time_of_day(unix_s(), self.now());
         self.stated.follow(&self.protocol, &mut self.disk);
         self.peers.are_needless = self.compute.has_script_ended_training();

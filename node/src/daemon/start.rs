@@ -84,7 +84,8 @@ impl Daemon {
         let directory = storage.directory.as_deref();
         let class_names = training.dataset.class_names.clone();
         let history = reporting.history.map(|files| History::new(files, training.dataset));
-        let names = Names::new(directory, &keys, connections.name).with_graph(emulation.names);
+        let names = Names::new(directory, &keys, connections.name)
+            .with_graph(emulation.names, manifest.graph.clone());
 
         let mut daemon = Daemon {
             sync: StateSync::new(

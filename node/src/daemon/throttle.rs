@@ -10,7 +10,7 @@ use time::{Date, OffsetDateTime};
 use tracing::{info, warn};
 
 use crate::config::amount::Bytes;
-use crate::config::cost::{DAY_S, Limits};
+use crate::cost::limits::{DAY_S, Limits};
 use crate::daemon::sync::DiskResult;
 use crate::net::Network;
 use crate::storage::disk::Disk;

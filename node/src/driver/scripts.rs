@@ -13,9 +13,10 @@ use tempfile::TempDir;
 use super::ScriptCommand;
 use super::lines::{no_steps_left, signal_text};
 use super::signals::Signals;
-use crate::config::prepared::cores;
-use crate::config::script::{FIXED_NAME, needs_old_tensors};
 use crate::console::{refuse_if, usage};
+use crate::prepare::prepared::cores;
+use crate::prepare::script::FORWARD_ONLY;
+use crate::prepare::script::{FIXED_NAME, needs_old_tensors};
 use crate::script::process::{self, PARENT, Process};
 use crate::script::{Connection, Session, TRAINING};
 use crate::storage::log::LOG_NAME;
@@ -186,7 +187,7 @@ impl Scripts {
             }
             _ => bail!(
                 "your script has ended without a step; it must call `step` of a torch.optim.Optimizer, with PyTorch 2 or newer, and \
-                 in a Python that reads PYTHONPATH"
+                 in a Python that reads PYTHONPATH. {FORWARD_ONLY}"
             ),
         }
     }

@@ -1,24 +1,25 @@
 //! Makes a new run's file and key, for `init` and `share`.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use anyhow::{Context, Result, bail};
 use rumormill::base::time::Time;
-use rumormill::data::shard::Shards;
-use rumormill::model::objective::Split;
-use rumormill::run::manifest::{Admission, Founders, Manifest};
+use rumormill::consensus::roster::FOUNDERS_MAX;
+use rumormill::data::listed;
+use rumormill::run::manifest::{Admission, Manifest};
 use rumormill_supervisor::Found;
+use rumormill_topology::rate::RateScheme;
 
-use crate::config::gradient::GradientChoice;
+use crate::config::emulation::Impairment;
 use crate::config::node_settings::NodeSettings;
-use crate::config::run_args::RunArgs;
 use crate::config::run_file::RunFile;
-use crate::config::worth::{self, Links};
 use crate::console::refuse_if;
+use crate::cost::worth::{self, Links};
+use crate::description::graph::{self, Graph};
+use crate::description::{Faults, RunDescription};
 use crate::driver::{Command, Preparation, Remote, ScriptCommand};
-use crate::member::earlier_model::with_earlier_model;
-use crate::member::next_run::early_s;
+use crate::launch::earlier_model::with_earlier_model;
 use crate::script::Session;
 use crate::storage::checkpoint::write_base;
 use crate::storage::file::write_atomically;
@@ -31,7 +32,7 @@ pub(crate) struct InitArgs {
     #[arg(long, default_value = "run.toml", value_name = "FILE")]
     pub out: PathBuf,
     /// Number of founders, 1 to 128. The run starts when this many nodes are present, and they vote [default: 3; with
-    /// --admission invited 1; with --summary, one more than these]
+    /// --admission invited 1; with --summary, one more than these; with --topology, its nodes]
     #[arg(long)]
     pub members: Option<u16>,
     /// Nodes that may join later: open (all nodes, but only members with a ticket get a vote), invited (only nodes with
@@ -41,6 +42,14 @@ pub(crate) struct InitArgs {
     /// With --shards own: what `rumormill look FILE --summary` has printed at another founder; may be given several times
     #[arg(long, value_name = "FILE")]
     pub summary: Vec<PathBuf>,
+    /// Graph from a file: petgraph JSON, edge list, … Its nodes are the only members, and gossip along its edges. Each host
+    /// names its node with `rumormill node --as NAME`
+    #[arg(long, value_name = "FILE", conflicts_with = "script")]
+    pub topology: Option<PathBuf>,
+    /// Rates of that graph's edges: uniform, file (their `rate` attributes, in exchanges per second), optimal (fewest messages,
+    /// after DADAO) [default: uniform; optimal with --method spsa]
+    #[arg(long, requires = "topology")]
+    pub rates: Option<RateScheme>,
     /// Overwrite an existing file
     #[arg(long)]
     pub force: bool,
@@ -52,7 +61,7 @@ pub(crate) struct InitArgs {
     pub code: Option<String>,
     /// What to train.
     #[command(flatten)]
-    pub run: RunArgs,
+    pub run: RunDescription,
 }
 
 pub(crate) fn admission(name: &str) -> Result<Admission, String> {
@@ -67,18 +76,67 @@ pub(crate) fn admission(name: &str) -> Result<Admission, String> {
     }
 }
 
-/// Who may join a new run, if the user has chosen this.
-pub(crate) fn admitted(chosen: Option<Admission>, run: &RunArgs) -> Admission {
-    chosen.unwrap_or(if run.shards == Shards::Own { Admission::Invited } else { Admission::Open })
-}
+impl InitArgs {
+    /// The run that these flags describe.
+    fn description(&self) -> Result<RunDescription> {
+        let mut run = RunDescription {
+            graph: self.topology.as_deref().map(|path| self.graph(path)).transpose()?,
+            admission: self.admission,
+            faults: Faults::allowed_if(self.lab),
+            is_defended: true,
+            ..with_earlier_model(&self.run)
+        };
+        if !self.summary.is_empty() {
+            refuse_if(!run.has_own_files(), "--summary is for --shards own")?;
+            let mut rows = run.own_rows()?;
+            for path in &self.summary {
+                rows.add_file(path).with_context(|| path.display().to_string())?;
+            }
+            run.founders_rows = Some(rows);
+        }
+        Ok(run)
+    }
 
-fn members(args: &InitArgs) -> u16 {
-    let is_invited = admitted(args.admission, &args.run) == Admission::Invited;
-    args.members.unwrap_or(if is_invited || !args.summary.is_empty() {
-        1 + args.summary.len() as u16
-    } else {
-        3
-    })
+    fn graph(&self, path: &Path) -> Result<Graph> {
+        let topology = graph::read(path, None)?;
+        let name = path.display();
+        topology.require_connected().with_context(|| format!("topology {name}"))?;
+        let nodes = topology.node_count();
+        refuse_if(
+            !(2..=FOUNDERS_MAX).contains(&nodes),
+            format!(
+                "topology {name} has {nodes} nodes, but a run on separate hosts needs 2 to {FOUNDERS_MAX}"
+            ),
+        )?;
+        refuse_if(
+            self.members.is_some_and(|members| usize::from(members) != nodes),
+            format!(
+                "--members does not agree with {name}, which has {nodes} nodes; leave --members out"
+            ),
+        )?;
+        let usual = if self.run.is_spsa() { RateScheme::Optimal } else { RateScheme::Uniform };
+        let rates = self.rates.unwrap_or(usual);
+        if rates != RateScheme::File && topology.edges().iter().any(|edge| edge.rate.is_some()) {
+            say!("warning: {name}: the attribute rate has no effect without --rates file");
+        }
+        if topology.edges().iter().any(|edge| Impairment::of(edge).is_some()) {
+            say!(
+                "warning: {name}: the attributes latency_ms and loss are only for `local` and `study`; separate hosts have their real links"
+            );
+        }
+        Graph::new(topology, rates)
+    }
+
+    fn members(&self, run: &RunDescription) -> u16 {
+        match (&run.graph, self.members) {
+            (Some(graph), _) => graph.topology.node_count() as u16,
+            (None, Some(members)) => members,
+            _ if run.admission() == Admission::Invited || !self.summary.is_empty() => {
+                1 + self.summary.len() as u16
+            }
+            _ => 3,
+        }
+    }
 }
 
 /// Refuses to overwrite another run's file or key.
@@ -103,19 +161,8 @@ pub(crate) fn check_out(args: &InitArgs) -> Result<()> {
 /// Writes the file of a new run, and this key next to it.
 pub(crate) fn create(args: &InitArgs, key: &Identity) -> Result<RunFile> {
     check_out(args)?;
-    let mut run = with_earlier_model(&args.run).defended();
-    if !args.summary.is_empty() {
-        refuse_if(!run.has_own_files(), "--summary is for --shards own")?;
-        let mut rows = run.own_rows()?;
-        args.summary
-            .iter()
-            .try_for_each(|path| rows.add_file(path).with_context(|| path.display().to_string()))?;
-        run.founders_rows = Some(rows);
-    }
-    let mut prepared = run.prepare(Founders::Minimum(members(args)), 1, 1, GradientChoice::Auto)?;
-    if prepared.manifest.guard && !prepared.manifest.has_scripts() {
-        prepared.set_baseline(&prepared.evaluate_base(Split::Sample)?);
-    }
+    let run = args.description()?;
+    let prepared = run.prepare_for_hosts(args.members(&run), key.node_id())?;
     if let Some(worth) = worth::statement(&prepared, Links::default()) {
         say!("{worth}");
     }
@@ -129,14 +176,7 @@ pub(crate) fn create(args: &InitArgs, key: &Identity) -> Result<RunFile> {
     }
     let mut file = RunFile {
         node: NodeSettings { inputs: run.inputs.with_whole_paths(), ..NodeSettings::default() },
-        run: Manifest {
-            lab: args.lab,
-            code: args.code.clone(),
-            early_s: early_s(members(args)),
-            key: Some(key.node_id()),
-            admission: admitted(args.admission, &run),
-            ..prepared.manifest
-        },
+        run: Manifest { code: args.code.clone(), ..prepared.manifest },
         faults: None,
     };
     file.run.check()?;
@@ -170,21 +210,32 @@ impl Command for WithScript {
 /// Makes the run, and says how it is started. Returns the exit code.
 pub(crate) fn init(args: &InitArgs) -> Result<u8> {
     let file = create(args, &Identity::generate())?;
-    let members = members(args);
+    let members = file.run.founders.count();
     say!(
         "wrote {} (run {}) and {}, the secret key that starts the run: do not share it",
         args.out.display(),
         file.run.run_id().short(),
         crate::storage::run_key::path_of(&args.out).display()
     );
-    say!("{}", crate::config::method::statement(&file.run));
+    say!("{}", crate::prepare::method::statement(&file.run));
     if file.run.schema.is_some() {
         say!(
             "each other member names its own file with --data; the columns, classes and scales are settled now"
         );
     }
-    match file.run.admission {
-        Admission::Invited => say!(
+    let out = args.out.display();
+    match (file.run.admission, &file.run.graph) {
+        (Admission::Invited, Some(graph)) => say!(
+            "start your node with `rumormill node --run {out} --as NAME`; the others add their --as NAME to the line that \
+             `rumormill invite --run {out}` prints then. The names are {}",
+            listed(graph.names.iter().cloned())
+        ),
+        (_, Some(graph)) => say!(
+            "copy {out} to the other hosts, and start `rumormill node --run {out} --as NAME` once for each of {}; one of these \
+             nodes must run here, beside the key",
+            listed(graph.names.iter().cloned())
+        ),
+        (Admission::Invited, None) => say!(
             "start your node with `rumormill node --run {0}`; others join with the line that `rumormill invite --run {0}` \
              prints then",
             args.out.display()

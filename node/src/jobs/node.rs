@@ -6,12 +6,12 @@ use anyhow::Result;
 use rumormill::base::time::Time;
 use rumormill_supervisor::{Aftermath, Found, Outcome};
 
-use crate::config::given::Given;
 use crate::config::inputs::Inputs;
+use crate::config::settings::Given;
 use crate::driver::{Command, Preparation, Remote, ScriptCommand};
-use crate::member::options::Options;
+use crate::launch::options::Options;
+use crate::launch::trainings::{Member, after_end, with_script};
 use crate::member::plan::Launch;
-use crate::member::trainings::{Member, after_end, with_script};
 use crate::script::Session;
 
 /// A member that needs no inviter.

@@ -1,6 +1,7 @@
 //! The types with which a Rust program embeds a node. The crate's front page describes them.
 
 mod blocking;
+mod folder;
 mod node;
 mod run;
 mod running;
@@ -8,4 +9,4 @@ mod start;
 mod task;
 
 pub use node::{Node, Progress};
-pub use run::Run;
+pub use run::{Run, RunBuilder};

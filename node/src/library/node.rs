@@ -9,9 +9,9 @@ use tokio::sync::{Semaphore, watch};
 
 use super::task::Task;
 use crate::config::ticket::{TicketLine, TicketSecret};
-use crate::daemon::report::api::Handle;
+use crate::daemon::report::api::{Answer, Handle, Request};
 use crate::error::Error;
-use crate::loss::LossObjective;
+use crate::loss::Cancellation;
 use crate::net::{Reach, reach};
 
 /// The time that a ticket waits for an address, such as a place at a relay.
@@ -23,11 +23,15 @@ pub(super) type Outcome = Result<Vec<f32>, Error>;
 /// A node that trains, as a task of the caller's tokio runtime.
 ///
 /// Dropping it ends it at once and frees its port. That blocks until the present call of the loss
-/// has returned, but for at most two seconds. With a data directory, nothing that it has sent is lost.
+/// has returned, but for at most two seconds. Nothing that it has sent is lost.
+/// It stays a member, so the run may wait for its return. [`Node::leave`] prevents that.
 #[must_use = "a node ends when it is dropped"]
 pub struct Node {
+    /// It is dropped first, so that the task does not wait for many calls of the loss.
+    pub(super) cancellation: Option<Cancellation>,
     pub(super) handle: Handle,
-    pub(super) objective: Arc<LossObjective>,
+    /// Whether the run has held-out rows.
+    pub(super) holds_out: bool,
     /// What its tickets have, if it has created the run.
     pub(super) invitation: Option<Invitation>,
     /// It is set as soon as the caller may have it, and closed when the node has ended.
@@ -57,6 +61,8 @@ pub struct Progress {
     pub members: usize,
     /// The last measured loss, on up to 256 fixed rows. It is measured at most once a second.
     pub loss: Option<f64>,
+    /// The last agreed loss of the [held-out rows](crate::RunBuilder::hold_out), unless members have their own.
+    pub held_out_loss: Option<f64>,
     /// What the node waits for, in a sentence, if it cannot go on.
     pub waits_for: Option<String>,
 }
@@ -109,6 +115,7 @@ impl Node {
             rounds: view.rounds,
             members: report.status.members,
             loss: view.points.last().map(|point| point.loss),
+            held_out_loss: if self.holds_out { view.agreed_loss } else { None },
             waits_for: gathering.or(view.waits),
         })
     }
@@ -149,11 +156,23 @@ impl Node {
         while self.outcome.changed().await.is_ok() {}
         self.finished().await
     }
-}
 
-impl Drop for Node {
-    fn drop(&mut self) {
-        self.objective.cancel();
+    /// Gives up this node's vote, and then [stops](Node::stop) it. The others go on without it.
+    ///
+    /// The voters must agree to that. If too few of them answer for a while, the node stops with its
+    /// vote, and logs a warning.
+    ///
+    /// # Errors
+    /// As [`Node::finished`].
+    pub async fn leave(mut self) -> Result<Vec<f32>, Error> {
+        let is_finished = self.handle.progress.borrow().finished.is_some();
+        // A node is refused if it has no vote, or is the only member. It then has nothing to hand over.
+        if !is_finished
+            && matches!(self.handle.ask(Request::Leave { to: None }).await, Some(Answer::Done))
+        {
+            while self.outcome.changed().await.is_ok() {}
+        }
+        self.stop().await
     }
 }
 

@@ -1,21 +1,25 @@
 //! A member's place in a run, before its node starts.
 
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 
+use rumormill::data::shard::Shards;
 use rumormill::protocol::message::{Request, Response};
-use rumormill::run::manifest::{Founders, Manifest};
+use rumormill::run::manifest::Manifest;
 
 use super::blocking::{blocking, typed};
 use crate::config::node_settings::NodeSettings;
 use crate::config::run_file::RunFile;
 use crate::config::ticket::TicketLine;
+use crate::description::RunDescription;
 use crate::error::Error;
-use crate::loss::{self, Loss};
+use crate::loss::{Cancellation, Loss};
 use crate::member::builder::Creation;
 use crate::member::destination::Destination;
 use crate::member::directory::{check_ticket, saved_ticket};
-use crate::member::next_run::early_s;
 use crate::member::plan::Launch;
+use crate::prepare::loss;
+use crate::prepare::prepared::cores;
 use crate::storage::identity::Identity;
 
 /// The most nodes that a run can wait for at its start.
@@ -40,29 +44,17 @@ impl Run {
     /// In a round, each member probes for about 50 ms, and for longer if its loss or its links are
     /// slow. This function calls the loss up to about 6,000 times, to find the width of the probes
     /// and a first learning rate. A loss that takes more than a few milliseconds needs only some hundred calls.
+    /// Dropping the future stops these calls.
     ///
     /// # Errors
     /// [`Error::Invalid`], [`Error::NotFinite`], [`Error::NotRepeatable`] or [`Error::Panicked`].
     pub async fn spsa(loss: impl Loss, members: usize, rounds: u64) -> Result<Run, Error> {
-        let founders = u16::try_from(members).unwrap_or(u16::MAX);
-        if !(1..=FOUNDERS_MAX).contains(&founders) {
-            return Err(Error::Invalid(format!(
-                "a run starts with 1 to {FOUNDERS_MAX} members, not with {members}"
-            )));
-        }
-        let prepared =
-            blocking(move || loss::new_run(Box::new(loss), Founders::Minimum(founders), rounds))
-                .await?;
-        let run_key = Identity::generate();
-        let manifest = Manifest {
-            key: Some(run_key.node_id()),
-            early_s: early_s(founders),
-            ..prepared.manifest
-        };
-        Ok(Run {
-            plan: plan_of(manifest),
-            creation: Some(Creation { run_key, base: prepared.task.base }),
-        })
+        Run::builder(loss, members, rounds).create().await
+    }
+
+    /// Begins the settings of a run like that of [`Run::spsa`], such as own rows or early stopping.
+    pub fn builder(loss: impl Loss, members: usize, rounds: u64) -> RunBuilder {
+        RunBuilder { loss: Box::new(loss), members, rounds, shards: Shards::Public, held_out: 0 }
     }
 
     /// Fetches a run from the node that made this [ticket](crate::Node::ticket).
@@ -93,6 +85,86 @@ impl Run {
     /// Whether this member has created the run. Only its node makes tickets.
     pub fn is_creator(&self) -> bool {
         self.plan.ticket.is_none()
+    }
+}
+
+/// The settings of a new run. [`Run::builder`] makes one.
+///
+/// ```no_run
+/// # async fn create(loss: impl rumormill_node::Loss) -> Result<(), rumormill_node::Error> {
+/// let run = rumormill_node::Run::builder(loss, 4, 10_000).own_rows(true).hold_out(200).create().await?;
+/// # Ok(()) }
+/// ```
+#[must_use = "a run exists only after `create`"]
+#[derive(derive_more::Debug)]
+pub struct RunBuilder {
+    #[debug(skip)]
+    loss: Box<dyn Loss>,
+    members: usize,
+    rounds: u64,
+    shards: Shards,
+    held_out: usize,
+}
+
+impl RunBuilder {
+    /// Lets each member's loss have rows of its own, which stay on its machine. Only the number of
+    /// weights is then compared between members, and each member counts as much as any other.
+    pub fn own_rows(mut self, own: bool) -> RunBuilder {
+        self.shards = if own { Shards::Own } else { Shards::Public };
+        self
+    }
+
+    /// Keeps this number of random rows out of training, and ends the run early when their loss no
+    /// longer falls. The final weights are then those with the lowest loss.
+    ///
+    /// They are at most half of the rows. With own rows, each member holds out at most a tenth of its own.
+    pub fn hold_out(mut self, rows: usize) -> RunBuilder {
+        self.held_out = rows;
+        self
+    }
+
+    /// Creates the run, as [`Run::spsa`] does.
+    ///
+    /// # Errors
+    /// As [`Run::spsa`].
+    pub async fn create(self) -> Result<Run, Error> {
+        let RunBuilder { loss, members, rounds, shards, held_out } = self;
+        let founders = u16::try_from(members).unwrap_or(u16::MAX);
+        for (is_right, problem) in [
+            (
+                (1..=FOUNDERS_MAX).contains(&founders),
+                format!("a run starts with 1 to {FOUNDERS_MAX} members, not with {members}"),
+            ),
+            (rounds > 0, "a run needs 1 or more rounds".into()),
+        ] {
+            if !is_right {
+                return Err(Error::Invalid(problem));
+            }
+        }
+        let run_key = Identity::generate();
+        let key = run_key.node_id();
+        let cancellation = Cancellation::default();
+        let objective = cancellation.of(loss, cores());
+        let prepared = blocking(move || {
+            let objective = objective()?;
+            if held_out > objective.rows / 2 {
+                return Err(Error::Invalid(format!(
+                    "the loss has {} rows, so at most half of them can be held out, not {held_out}",
+                    objective.rows
+                )));
+            }
+            let description = RunDescription {
+                shards,
+                validation_rows: Some(held_out as u32),
+                ..RunDescription::of_loss(Arc::clone(&objective), rounds)
+            };
+            let prepared = description.prepare_for_hosts(founders, key);
+            objective.works()?;
+            prepared.map_err(|error| typed(error, Error::Invalid))
+        });
+        let prepared = prepared.await?;
+        let creation = Some(Creation { run_key, base: prepared.task.base });
+        Ok(Run { plan: plan_of(prepared.manifest), creation })
     }
 }
 

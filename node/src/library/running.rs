@@ -3,10 +3,10 @@
 use std::sync::Arc;
 
 use rumormill::run::failure::Failure;
-use tempfile::TempDir;
 use tokio::sync::{oneshot, watch};
 
 use super::blocking::typed;
+use super::folder::UnnamedFolder;
 use super::node::Outcome;
 use crate::daemon::Daemon;
 use crate::daemon::compute::FinalModel;
@@ -37,7 +37,7 @@ pub(super) struct Running {
 pub(super) struct Holdings {
     pub(super) _run_key: Option<RunKey>,
     pub(super) _lock: DirectoryLock,
-    pub(super) _temporary: Option<TempDir>,
+    pub(super) _unnamed: Option<UnnamedFolder>,
 }
 
 impl Running {

@@ -3,12 +3,12 @@
 use std::path::PathBuf;
 use std::sync::Arc;
 
-use anyhow::Context;
 use libp2p::Multiaddr;
 use rumormill::consensus::ticket::Terms;
 use tokio::sync::{Semaphore, oneshot, watch};
 
 use super::blocking::{blocking, typed};
+use super::folder::UnnamedFolder;
 use super::node::{Invitation, Node};
 use super::run::Run;
 use super::running::{Holdings, Running, outcome_of};
@@ -18,12 +18,12 @@ use crate::config::node_settings::{ANY, Participation};
 use crate::daemon::compute::OnModel;
 use crate::daemon::setup::Reporting;
 use crate::error::Error;
-use crate::loss::Loss;
+use crate::loss::{Cancellation, Loss, LossObjective};
 use crate::member::builder::{Embedding, NodeBuilder, OpenNode};
 use crate::member::settings::Settings;
 use crate::member::tickets;
 use crate::net::{Reach, reach};
-use crate::storage::log::Sync;
+use crate::prepare::prepared::cores;
 use crate::storage::run_key::RunKey;
 
 /// The number of nodes that a ticket admits.
@@ -41,8 +41,11 @@ impl Node {
             .discovery
             .peers
             .extend(run.plan.ticket.iter().flat_map(|ticket| ticket.addresses.clone()));
-        let embedding =
-            Embedding { loss: Some(Box::new(loss)), creation: run.creation, mistake: None };
+        let embedding = Embedding {
+            loss: Some(Box::new(loss)),
+            creation: run.creation,
+            ..Embedding::default()
+        };
         NodeBuilder { embedding, ..NodeBuilder::new(run.plan, settings) }
     }
 }
@@ -94,6 +97,13 @@ impl NodeBuilder {
         self
     }
 
+    /// Calls the loss from at most this number of threads at once. The default is one for each core.
+    /// Each thread has a copy of the weights.
+    pub fn threads(mut self, threads: usize) -> NodeBuilder {
+        self.embedding.threads = Some(threads);
+        self
+    }
+
     /// Cuts the log off where it is damaged, and fetches the rest from the other members.
     pub fn repair(mut self, repair: bool) -> NodeBuilder {
         self.settings.recovery.repair = repair;
@@ -117,7 +127,13 @@ impl NodeBuilder {
         // A library does not open ports of the router unasked.
         part.nat = !part.relays.is_empty()
             || discovery.peers.iter().any(|peer| reach(peer) == Reach::Relayed);
-        blocking(move || self.spawn().map_err(|error| typed(error, Error::Storage))).await
+        let loss = self.embedding.loss.take().expect("`Node::builder` has a loss");
+        let cancellation = Cancellation::default();
+        let objective = cancellation.of(loss, self.embedding.threads.unwrap_or_else(cores));
+        let spawn = move || self.spawn(objective()?).map_err(|error| typed(error, Error::Storage));
+        let mut node = blocking(spawn).await?;
+        node.cancellation = Some(cancellation);
+        Ok(node)
     }
 
     /// The address in a text, or none after a mistake.
@@ -134,16 +150,15 @@ impl NodeBuilder {
         Vec::from_iter(parse(text).map_err(note))
     }
 
-    fn spawn(mut self) -> anyhow::Result<Node> {
-        let mut temporary = None;
+    fn spawn(mut self, objective: Arc<LossObjective>) -> anyhow::Result<Node> {
+        let mut unnamed = None;
         if self.plan.directory.as_os_str().is_empty() {
-            let folder = tempfile::Builder::new().prefix("rumormill-").tempdir();
-            let folder =
-                folder.context("cannot create a temporary directory; name one with --data-dir")?;
-            self.plan.directory = temporary.insert(folder).path().to_owned();
-            // Nobody goes on from there after a power failure.
-            self.settings.part.sync = Sync::Votes;
+            let is_creator = self.embedding.creation.is_some();
+            let (folder, lock) = UnnamedFolder::take(&self.plan.file.run.run_id(), is_creator)?;
+            self.plan.directory.clone_from(&unnamed.insert(folder).path);
+            self.embedding.lock = Some(lock);
         }
+        let holds_out = self.plan.file.run.validation_rows > 0;
         let directory = self.plan.directory.clone();
         self.plan.run_path = Some(directory.join("run.toml"));
         let run = self.plan.file.run.ticket_id();
@@ -152,8 +167,7 @@ impl NodeBuilder {
         let (model_sender, model) = oneshot::channel();
         let on_model: OnModel = Box::new(move |model| drop(model_sender.send(outcome_of(&model))));
 
-        let (loaded, objective) = self.load()?;
-        let objective = objective.context("a node of the library has a loss")?;
+        let loaded = self.load(Some(&objective))?;
         let inviter = loaded.identity.peer_id();
         let reporting = Reporting { on_model: Some(on_model), ..Reporting::default() };
         let opened = loaded.open(None, reporting);
@@ -166,19 +180,23 @@ impl NodeBuilder {
         let secret = run_key.as_ref().map(secret).transpose()?;
         let invitation = secret.map(|secret| Invitation { run, inviter, secret, has_relay });
 
+        if let Some(folder) = &mut unnamed {
+            folder.progress = Some(handle.progress.clone());
+        }
         let (outcome_sender, outcome) = watch::channel(None);
         let running = Running {
             daemon,
             handle: handle.clone(),
-            objective: Arc::clone(&objective),
+            objective,
             stays,
             outcome: outcome_sender,
-            holdings: Holdings { _run_key: run_key, _lock: lock, _temporary: temporary },
+            holdings: Holdings { _run_key: run_key, _lock: lock, _unnamed: unnamed },
         };
         let weights_turn = Arc::new(Semaphore::new(1));
         Ok(Node {
+            cancellation: None,
             handle,
-            objective,
+            holds_out,
             invitation,
             outcome,
             weights_turn,

@@ -6,24 +6,39 @@ use serde::{Deserialize, Serialize};
 use super::objective::{CALL_ROWS_MAX, LossObjective};
 use crate::error::Error;
 
-/// Values may differ by this part, because machines round differently. A guess.
+/// Machines round differently, so values may differ by this part of how much the loss varies. A guess.
 const TOLERANCE: f64 = 1e-3;
+
+/// They may also differ by what a sum in 32 bits loses of their size, and by this little near zero.
+const ROUNDING: f64 = 4e-6;
+const NEAR_ZERO: f64 = 1e-15;
+
+/// The single rows that show how much the loss varies.
+const SPREAD_ROWS: usize = 8;
 
 /// How far each weight is moved for the second value. At weights of zero, many losses are equal.
 const SHIFT: f32 = 0.1;
 
 /// A loss at two points. The manifest has this as JSON, instead of a hash of the data.
 #[derive(Clone, Debug, Serialize, Deserialize)]
-pub(super) struct Fingerprint {
+pub(crate) struct Fingerprint {
+    /// Zero if each member has its own.
     rows: usize,
     /// The loss of the base model.
     at_base: f64,
     /// The loss with shifted weights, if that is finite.
     shifted: Option<f64>,
+    /// The range of these values and those of single rows. Runs of release 0.7.0 lack it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    spread: Option<f64>,
 }
 
 impl Fingerprint {
-    pub(super) fn take(objective: &LossObjective, base: &State) -> Result<Fingerprint, Error> {
+    /// That of members with their own rows, whose losses differ.
+    pub(crate) const OF_OWN_ROWS: Fingerprint =
+        Fingerprint { rows: 0, at_base: 0.0, shifted: None, spread: None };
+
+    pub(crate) fn take(objective: &LossObjective, base: &State) -> Result<Fingerprint, Error> {
         let rows = objective.spread_rows(CALL_ROWS_MAX);
         let mut weights = base.to_weights();
         let at_base = objective.mean(&weights, &rows);
@@ -36,29 +51,41 @@ impl Fingerprint {
             *weight += SHIFT * f32::from(byte.cast_signed()) / 128.0;
         }
         let shifted = objective.mean(&weights, &rows);
+        let single = objective.spread_rows(SPREAD_ROWS).into_iter();
+        let values = single.map(|row| objective.mean(&weights, &[row])).chain([at_base, shifted]);
+        let values = Vec::from_iter(values.filter(|value| value.is_finite()));
         objective.works()?;
         if !at_base.is_finite() {
             return Err(Error::NotFinite);
         }
-        if !agree(at_base, again) {
+        let extreme = |pick: fn(f64, f64) -> f64| values.iter().copied().fold(at_base, pick);
+        let found = Fingerprint {
+            rows: objective.rows,
+            at_base,
+            shifted: shifted.is_finite().then_some(shifted),
+            spread: Some((extreme(f64::max) - extreme(f64::min)).min(f64::MAX)),
+        };
+        if !found.agree(at_base, again) {
             return Err(Error::NotRepeatable { first: at_base, second: again });
         }
-        let shifted = shifted.is_finite().then_some(shifted);
-        Ok(Fingerprint { rows: objective.rows, at_base, shifted })
+        Ok(found)
     }
 
     /// Compares a member's loss with that of the run, and returns the first difference.
-    pub(super) fn check(&self, objective: &LossObjective, base: &State) -> Result<(), Error> {
+    pub(crate) fn check(&self, objective: &LossObjective, base: &State) -> Result<(), Error> {
         // Other sizes would make the loss panic.
-        if objective.dim != base.layout().dim() {
-            return Err(Error::OtherSize { here: objective.dim, run: base.layout().dim() });
+        if objective.dim() != base.layout().dim() {
+            return Err(Error::OtherSize { here: objective.dim(), run: base.layout().dim() });
+        }
+        if self.rows == 0 {
+            return Fingerprint::take(objective, base).map(drop);
         }
         if objective.rows != self.rows {
             return Err(Error::OtherRows { here: objective.rows, run: self.rows });
         }
         let found = Fingerprint::take(objective, base)?;
         for (here, run) in found.values().into_iter().zip(self.values()) {
-            if !agree(here, run) {
+            if !self.agree(here, run) {
                 return Err(Error::OtherLoss { here, run });
             }
         }
@@ -68,9 +95,14 @@ impl Fingerprint {
     fn values(&self) -> [f64; 2] {
         [self.at_base, self.shifted.unwrap_or(f64::NAN)]
     }
-}
 
-fn agree(first: f64, second: f64) -> bool {
-    (first.is_nan() && second.is_nan())
-        || (first - second).abs() <= TOLERANCE * first.abs().min(second.abs())
+    /// Whether only rounding sets two values apart. A constant that is added to a loss does not make that likelier.
+    fn agree(&self, first: f64, second: f64) -> bool {
+        let size = first.abs().min(second.abs());
+        let allowed = match self.spread {
+            Some(spread) => TOLERANCE * size.min(spread) + ROUNDING * size.max(spread),
+            None => TOLERANCE * size,
+        };
+        (first.is_nan() && second.is_nan()) || (first - second).abs() <= allowed + NEAR_ZERO
+    }
 }

@@ -4,8 +4,11 @@ use std::sync::Arc;
 
 /// What a run minimizes: a number for some weights and some training rows. No gradient is needed.
 ///
-/// Each node has its own value of this trait, and all must compute the same function on the same
-/// rows. Rounding may differ between machines. A node never calls it on a worker of the runtime, so it may block.
+/// Each node has its own value of this trait. All must compute the same function, and on the same
+/// rows unless the run has [own rows](crate::RunBuilder::own_rows). Rounding may differ between machines.
+///
+/// A node calls it from [several threads](crate::NodeBuilder::threads) at once, but never on a worker
+/// of the runtime. So it may block.
 ///
 /// SPSA works best if all weights have a similar effect, and sizes around 1 or below. Weights can
 /// grow to 64 times the largest initial one, and to at least ±64.

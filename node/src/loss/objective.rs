@@ -1,7 +1,9 @@
 //! A [`Loss`] as an [`Objective`], so that protocol and daemon need not know it.
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
-use std::sync::OnceLock;
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::{Arc, OnceLock};
+use std::time::{Duration, Instant};
 
 use rumormill::model::objective::{Evaluation, Objective, PARAMETERS_MAX, Scratch, Split};
 use rumormill::model::params::{End, State, TensorSpec};
@@ -10,22 +12,56 @@ use super::function::Loss;
 use crate::error::{Error, panic_message};
 
 /// The most rows in one call of the loss, and in an evaluation of the model.
-pub(super) const CALL_ROWS_MAX: usize = 64;
+pub(crate) const CALL_ROWS_MAX: usize = 64;
 const EVALUATED_ROWS_MAX: usize = 256;
 
+/// Each further thread needs this much work. It takes a tenth of that to start.
+const THREAD_WORK_MIN: Duration = Duration::from_micros(500);
+
 /// The model of a user's loss.
-pub(crate) struct LossObjective {
+#[derive(derive_more::Debug)]
+pub struct LossObjective {
+    #[debug(skip)]
     loss: Box<dyn Loss>,
-    pub(super) dim: usize,
-    pub(super) rows: usize,
+    #[debug(skip)]
+    initial_weights: Vec<f32>,
+    pub(crate) rows: usize,
+    /// The most calls at a time.
+    threads: usize,
     /// Why the loss is not called any more.
-    ended: OnceLock<Error>,
+    ended: Arc<OnceLock<Error>>,
+}
+
+/// Dropping it makes all further losses of its objective NaN, so that the threads which ask for them end soon.
+#[derive(Default)]
+pub(crate) struct Cancellation(Arc<OnceLock<Error>>);
+
+impl Cancellation {
+    /// What makes the objective of this loss. That calls the loss, so it may block.
+    pub(crate) fn of(
+        &self,
+        loss: Box<dyn Loss>,
+        threads: usize,
+    ) -> impl FnOnce() -> Result<Arc<LossObjective>, Error> + use<> {
+        let ended = Arc::clone(&self.0);
+        move || Ok(Arc::new(LossObjective { threads, ended, ..LossObjective::new(loss)? }))
+    }
+}
+
+impl Drop for Cancellation {
+    fn drop(&mut self) {
+        let _ = self.0.set(Error::Aborted("it was dropped".into()));
+    }
 }
 
 impl LossObjective {
-    /// Asks the loss for its sizes. Also returns its initial weights.
-    pub(super) fn new(loss: Box<dyn Loss>) -> Result<(LossObjective, Vec<f32>), Error> {
-        let (weights, rows) = caught(|| (loss.initial_weights(), loss.rows()))?;
+    /// Asks the loss for its initial weights and its rows. It gets one call at a time.
+    ///
+    /// # Errors
+    /// It panics, or a number is out of range.
+    pub fn new(loss: Box<dyn Loss>) -> Result<LossObjective, Error> {
+        let weights = caught(|| loss.initial_weights())?;
+        let rows = caught(|| loss.rows())?;
         let dim = weights.len();
         for (count, what, most) in
             [(dim, "weights", PARAMETERS_MAX), (rows, "rows", u32::MAX as usize)]
@@ -36,17 +72,23 @@ impl LossObjective {
                 )));
             }
         }
-        Ok((LossObjective { loss, dim, rows, ended: OnceLock::new() }, weights))
+        Ok(LossObjective {
+            loss,
+            initial_weights: weights,
+            rows,
+            threads: 1,
+            ended: Arc::default(),
+        })
+    }
+
+    /// The number of weights.
+    pub(super) fn dim(&self) -> usize {
+        self.initial_weights.len()
     }
 
     /// Fails if the loss has panicked.
     pub(crate) fn works(&self) -> Result<(), Error> {
         self.ended.get().cloned().map_or(Ok(()), Err)
-    }
-
-    /// Makes all further losses NaN, so that the trainer's thread ends soon.
-    pub(crate) fn cancel(&self) {
-        let _ = self.ended.set(Error::Aborted("it was dropped".into()));
     }
 
     /// The mean loss over any number of rows. It is NaN after a panic.
@@ -80,11 +122,11 @@ fn caught<T>(call: impl FnOnce() -> T) -> Result<T, Error> {
 
 impl Objective for LossObjective {
     fn tensors(&self) -> Vec<TensorSpec> {
-        vec![TensorSpec::new("weights", &[self.dim])]
+        vec![TensorSpec::new("weights", &[self.dim()])]
     }
 
     fn base(&self, _: u64) -> Vec<f32> {
-        self.loss.initial_weights()
+        self.initial_weights.clone()
     }
 
     fn losses(
@@ -95,12 +137,30 @@ impl Objective for LossObjective {
         _: &mut Scratch,
     ) -> Vec<f64> {
         let rows = Vec::from_iter(batch.iter().map(|row| *row as usize));
-        let mut weights = vec![0.0; self.dim];
-        let loss = |end: &Option<End<'_>>| {
-            state.write(*end, &mut weights);
-            self.mean(&weights, &rows)
+        // Each thread takes the next end that is left.
+        let next = AtomicUsize::new(0);
+        let losses = Vec::from_iter(ends.iter().map(|_| OnceLock::new()));
+        let work = |most: usize| {
+            let mut weights = vec![0.0; self.dim()];
+            for _ in 0..most {
+                let place = next.fetch_add(1, Ordering::Relaxed);
+                let Some(end) = ends.get(place) else { return };
+                state.write(*end, &mut weights);
+                let _ = losses[place].set(self.mean(&weights, &rows));
+            }
         };
-        ends.iter().map(loss).collect()
+        let began = Instant::now();
+        work(1);
+        let left = ends.len().saturating_sub(1);
+        let useful = (began.elapsed().div_duration_f64(THREAD_WORK_MIN) * left as f64) as usize;
+        std::thread::scope(|scope| {
+            for _ in 1..self.threads.min(useful).min(left) {
+                // If there is no further thread, this one does its work.
+                let _ = std::thread::Builder::new().spawn_scoped(scope, || work(left));
+            }
+            work(left);
+        });
+        losses.into_iter().map(|loss| loss.into_inner().unwrap_or(f64::NAN)).collect()
     }
 
     fn grads(&self, _: &State, _: &[u32], _: &mut [f32], _: &mut Scratch) -> f64 {

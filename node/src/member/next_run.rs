@@ -5,11 +5,10 @@ use std::path::Path;
 use anyhow::{Context, Result};
 use rumormill::base::id::NodeId;
 use rumormill::base::keys::Keys;
-use rumormill::consensus::voters::EARLY_VOTERS;
 use rumormill::model::objective::ModelSpec;
 use rumormill::run::continuation::Continuation;
 use rumormill::run::failure::Baseline;
-use rumormill::run::manifest::{Admission, Founders, Manifest};
+use rumormill::run::manifest::{Admission, Founders, Manifest, early_s};
 use rumormill::sparse::settings::{ENDLESS_STEPS, Sparse};
 
 use crate::config::node_settings::NodeSettings;
@@ -20,14 +19,6 @@ use crate::member::replay::Replayed;
 use crate::storage::checkpoint::write_base;
 use crate::storage::file::{NEXT, write_atomically};
 use crate::storage::identity::{FILE_NAME, Identity};
-
-/// Seconds after which the first three members decide together. Until then, the creator can remove one that it does not know.
-const EARLY_S: u32 = 120;
-
-/// The [`Manifest::early_s`] of a run with this number of founders.
-pub(crate) fn early_s(founders: u16) -> u32 {
-    if usize::from(founders) < EARLY_VOTERS { EARLY_S } else { 0 }
-}
 
 /// Who makes a run that goes on from another one.
 pub(crate) struct Sequel<'a> {
@@ -73,12 +64,14 @@ impl Sequel<'_> {
             // The new run may be too short for the trials' score.
             baseline: run.baseline.map(|baseline| Baseline { trial_score: None, ..baseline }),
             base_hash,
-            data_hash: crate::config::program::continued_data_hash(run)?,
+            data_hash: crate::prepare::program::continued_data_hash(run)?,
             continues: Some(continues),
             founders: Founders::Minimum(self.members),
             early_s: early_s(self.members),
             key: Some(self.key),
             tickets_of: None,
+            // Hosts of the graph may be the ones that are gone.
+            graph: None,
             earlier_trainings: 0,
             // The members that the manifest names may be the ones that are gone.
             admission: match run.admission {
@@ -101,6 +94,11 @@ impl Sequel<'_> {
 
 /// Says in which rules and limits a run differs from the `old` one that it continues.
 pub(crate) fn tell_changes(old: &Manifest, new: &Manifest) {
+    if old.graph.is_some() {
+        say!(
+            "the new run has no graph, so its nodes connect to any that they find; `init --from MODEL --topology FILE` makes one with a graph"
+        );
+    }
     if old.version < new.version {
         say!(
             "the new run has the rules of protocol {}, not those of {}: all its members need rumormill {} or newer",

@@ -8,7 +8,6 @@ use rumormill::base::time::Time;
 use crate::config::run_file::RunFile;
 use crate::config::ticket::TicketLine;
 use crate::member::directory::directory_or_default;
-use crate::member::options::Options;
 use crate::storage::file::newest;
 
 /// A node that is to be started.
@@ -39,10 +38,10 @@ impl Launch {
     pub(crate) fn new(
         file: RunFile,
         run_path: Option<PathBuf>,
-        options: &Options,
+        data_dir: Option<&Path>,
     ) -> Result<Launch> {
         let run = file.run.ticket_id().short();
-        let directory = directory_or_default(options.data_dir.as_deref(), &run)?;
+        let directory = directory_or_default(data_dir, &run)?;
         match Launch::followed(&directory)? {
             // After `--train-on`, the run has the same key.
             Some(followed) => Ok(Launch {

@@ -8,9 +8,9 @@ use rumormill::learner::Change;
 use rumormill::model::params::{State, Update};
 use rumormill::protocol::{Config, Protocol};
 
-use crate::config::prepared::{Prepared, cores};
 use crate::config::run_file::RunFile;
 use crate::member::rows;
+use crate::prepare::prepared::{Prepared, cores};
 use crate::storage::checkpoint::{self, CheckpointId, path_in};
 use crate::storage::file::newest;
 use crate::storage::identity::Identity;

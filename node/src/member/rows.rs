@@ -9,10 +9,11 @@ use rumormill::data::source::DataError;
 use rumormill::protocol::message::{Misfit, Part};
 
 use crate::config::data_files;
-use crate::config::prepared::Prepared;
-use crate::config::run_file::{OtherData, RunFile};
+use crate::config::run_file::RunFile;
 use crate::console::Usage;
 use crate::daemon::sync::download::path_of;
+use crate::prepare::prepared::Prepared;
+use crate::prepare::run_data::OtherData;
 use crate::storage::file::write_atomically;
 use crate::storage::log::LOG_NAME;
 
@@ -101,7 +102,7 @@ fn prepare_own_folder(file: &mut RunFile, directory: &Path) -> Result<Prepared> 
     let mut earlier = file.clone();
     earlier.node.inputs.is_one_table = true;
     let Some(prepared) = earlier.prepare().ok().filter(is_noted) else { return present };
-    crate::config::run_data::warn_of_one_table();
+    crate::prepare::run_data::warn_of_one_table();
     *file = earlier;
     Ok(prepared)
 }

@@ -9,18 +9,21 @@ use libp2p::{Multiaddr, PeerId};
 use rumormill::base::id::NodeId;
 use rumormill::base::time::Time;
 use rumormill::protocol::{Config, EdgeRate, GradientClock};
-use rumormill::run::manifest::{Manifest, MethodKind};
+use rumormill::run::manifest::{Manifest, Rates};
 use smart_default::SmartDefault;
 
-use crate::config::cost::Limits;
 use crate::config::emulation::Emulation;
 use crate::config::node_settings::Participation;
+use crate::cost::limits::Limits;
 use crate::daemon::peers::Peering;
+use crate::description::graph::EXCHANGES_PER_ROUND;
+use crate::description::roles::Attack;
 use crate::member::directory::{kept_public_relays, kept_relays, public_starts};
 use crate::net::{
     NetworkConfig, Reach, allow_oversized, has_public_relays, network_limits, peer_of, port_of,
     reach, usable_here,
 };
+use crate::program::python::Interpreter;
 use crate::storage::identity::{Identity, node_of};
 use crate::storage::port;
 
@@ -42,10 +45,22 @@ pub(crate) struct Settings {
     pub(crate) local: LocalRole,
     /// A new name by which the others see it.
     pub(crate) name: Option<String>,
+    /// Its name in the run's graph.
+    pub(crate) graph_name: Option<String>,
+    /// How it misbehaves, instead of what the run file says.
+    pub(crate) faulty: Option<Faulty>,
     /// Whether it serves late nodes after the run's end, until it is stopped.
     pub(crate) stay: bool,
     /// The folder in which it makes one for TensorBoard.
     pub(crate) tensorboard: Option<PathBuf>,
+}
+
+/// What a host makes its own node do wrong.
+#[derive(Clone, Debug)]
+pub(crate) struct Faulty {
+    pub(crate) attack: Attack,
+    /// What runs an attack that a user has written.
+    pub(crate) python: Interpreter,
 }
 
 /// How a node finds others, and is found.
@@ -67,7 +82,7 @@ pub(crate) struct Discovery {
 #[derive(Clone, Debug, SmartDefault)]
 pub(crate) struct Pacing {
     /// Exchanges with all neighbors together, in the time that it measures per round.
-    #[default(2.0)]
+    #[default(EXCHANGES_PER_ROUND)]
     pub(crate) exchanges_per_round: f64,
     /// Maximum share of time that it measures, from 0 to 1.
     pub(crate) gradient_share: Option<f64>,
@@ -99,11 +114,7 @@ pub(crate) struct LocalRole {
 
 impl Settings {
     /// The protocol's settings.
-    pub(crate) fn protocol_config(
-        &self,
-        identity: &Identity,
-        method: MethodKind,
-    ) -> Result<Config> {
+    pub(crate) fn protocol_config(&self, identity: &Identity, run: &Manifest) -> Result<Config> {
         let Settings { part, pacing, .. } = self;
         let rate = |rate: f64, name: &str| -> Result<Option<f64>> {
             if !(rate >= 0.0 && rate.is_finite()) {
@@ -114,7 +125,7 @@ impl Settings {
         let edge_rate = rate(part.edge_rate_per_s, "edge rate")?;
         let gradient_rate = rate(part.gradient_rate_per_s, "gradient rate")?;
         let share = pacing.gradient_share.filter(|share| *share > 0.0 && *share < 1.0);
-        let paced = share.map_or(GradientClock::of(method), GradientClock::Share);
+        let paced = share.map_or(GradientClock::of(run.method), GradientClock::Share);
         // These clocks need not be reproducible. They must only differ between nodes and between starts.
         let started = std::time::SystemTime::now().duration_since(std::time::UNIX_EPOCH);
         let nanos = started.unwrap_or_default().as_nanos().to_le_bytes();
@@ -122,8 +133,14 @@ impl Settings {
         Ok(Config {
             clock_seed: blake3::derive_key("rumormill v1 node clock", &seed),
             clock: gradient_rate.map_or(paced, GradientClock::PerSecond),
-            edge_rate: edge_rate
-                .map_or(EdgeRate::PerRound(pacing.exchanges_per_round), EdgeRate::PerSecond),
+            edge_rate: match (edge_rate, &run.graph) {
+                (Some(rate), _) => EdgeRate::PerSecond(rate),
+                (None, Some(graph)) if graph.rates == Rates::File => EdgeRate::PerSecond(1.0),
+                (None, Some(graph)) => EdgeRate::PerRound(
+                    pacing.exchanges_per_round.max(graph.exchanges_per_round.into()),
+                ),
+                (None, None) => EdgeRate::PerRound(pacing.exchanges_per_round),
+            },
             edge_shares: pacing.edge_shares.clone(),
             is_alone: self.recovery.alone,
             quarantine: QUARANTINE,

@@ -37,7 +37,8 @@ pub enum NetworkError {
     /// This node cannot listen on an address of this kind.
     #[error(
         "cannot listen on {address}: not supported; use /ip4/ADDRESS/tcp/PORT or \
-         /ip4/ADDRESS/udp/PORT/quic-v1"
+         /ip4/ADDRESS/udp/PORT/quic-v1{}",
+        if cfg!(feature = "quic") { "" } else { ", which needs the crate's feature `quic`" }
     )]
     Unsupported {
         /// The requested address.

@@ -19,7 +19,7 @@ use libp2p::core::transport::{Boxed, global_only};
 use libp2p::core::upgrade;
 use libp2p::futures::{AsyncRead, AsyncWrite};
 use libp2p::identity::Keypair;
-use libp2p::{PeerId, Transport, noise, quic, relay, tcp, yamux};
+use libp2p::{PeerId, Transport, noise, relay, tcp, yamux};
 
 use super::heartbeat::Heartbeat;
 use super::names::WithNames;
@@ -113,6 +113,28 @@ fn tcp_and_quic(
         .map(move |(peer, muxer), _| {
             (peer, StreamMuxerBox::new(Heartbeat::new(muxer, silence_max / 2)))
         });
+    with_quic(tcp.boxed(), keypair, counts, silence_max)
+}
+
+/// This build has only TCP.
+#[cfg(not(feature = "quic"))]
+fn with_quic(
+    tcp: Boxed<Connected>,
+    _: &Keypair,
+    _: &Arc<ByteCounts>,
+    _: Duration,
+) -> Boxed<Connected> {
+    tcp
+}
+
+#[cfg(feature = "quic")]
+fn with_quic(
+    tcp: Boxed<Connected>,
+    keypair: &Keypair,
+    counts: &Arc<ByteCounts>,
+    silence_max: Duration,
+) -> Boxed<Connected> {
+    use libp2p::quic;
 
     let mut config = quic::Config::new(keypair);
     config.max_concurrent_stream_limit = STREAMS_MAX as u32;

@@ -9,6 +9,7 @@ mod fingerprint;
 pub mod message;
 mod objective;
 pub(crate) mod process;
+pub(crate) mod python;
 mod session;
 
 use std::str::FromStr;

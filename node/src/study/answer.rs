@@ -11,7 +11,7 @@ use super::judgment::{Judgment, Reference};
 use super::rule::StudyRule;
 use super::runner::Runner;
 use super::trial::{Case, Kind, Results, Variant};
-use crate::config::roles::{briefly, label, spelled};
+use crate::description::roles::{briefly, label, spelled};
 use crate::verdict::criterion::Grade;
 use crate::verdict::outcome::{End, Outcome};
 

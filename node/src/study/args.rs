@@ -9,9 +9,10 @@ use rumormill::data::shard::Shards;
 
 use super::outage::Span;
 use super::rule::StudyRule;
-use crate::config::roles::Attack;
 use crate::console::refuse_if;
+use crate::description::roles::Attack;
 use crate::jobs::local::args::LocalArgs;
+use crate::program::python::Interpreter;
 
 /// The flags of `local` that a study lacks. It keeps no model, has no page, and must be repeatable.
 const LOCAL_ONLY: &str = "algorithm baseline processes without_run export trace page no_page ui tensorboard seconds \
@@ -87,12 +88,8 @@ pub(crate) struct StudyArgs {
     /// The most that an attack may cost, in percent of what the clean run has learned
     #[arg(long, value_name = "PERCENT", default_value_t = 5.0)]
     pub max_cost: f64,
-    /// The Python that runs an own attack or rule. It needs NumPy [default: python3, or else python]
-    #[arg(long, value_name = "PROGRAM")]
-    pub python: Option<String>,
-    /// The time in which an own attack or rule must answer a call
-    #[arg(long, value_name = "SECONDS", default_value_t = 30, value_parser = clap::value_parser!(u32).range(1..))]
-    pub attack_timeout: u32,
+    #[command(flatten)]
+    pub python: Interpreter,
     /// The folder into which `rumormill.study` has written its functions as Python files
     #[arg(long, hide = true, value_name = "FOLDER")]
     pub functions: Option<PathBuf>,

@@ -7,7 +7,7 @@ use rumormill_topology::Topology;
 
 use super::judgment::{Criterion, Judgment, Runs};
 use super::trial::{Case, Kind, Results, Trial, Variant};
-use crate::config::roles::{Attack, Liars, Nodes, Role, cast};
+use crate::description::roles::{Attack, Liars, Nodes, Role, cast};
 use crate::verdict::criterion::Grade;
 
 /// What a study asks.

@@ -22,10 +22,10 @@ use super::runner::Runner;
 use super::setup::{description, design, settings};
 use super::trial::{Kind, Results, Trial};
 use super::{report, table};
-use crate::config::prepared::cores;
-use crate::config::roles::briefly;
+use crate::description::roles::briefly;
 use crate::driver::{Command, Preparation, Remote};
-use crate::member::running::run_together;
+use crate::launch::running::run_together;
+use crate::prepare::prepared::cores;
 use crate::script::Session;
 use crate::verdict::criterion::Grade;
 use crate::verdict::outcome::End;
@@ -106,9 +106,9 @@ fn conduct(runner: &Runner, design: &Design) -> Result<u8> {
     let text = text(design, &answers)?;
     if args.is_from_python() {
         // The Python package reads stdout, and shows its user the rest.
-        crate::console::write_stderr(&text);
+        crate::console::tell(&text);
     }
-    crate::console::report(args.local.json, &object, &text)?;
+    crate::terminal::report(args.local.json, &object, &text)?;
     Ok(match grade {
         _ if !is_finished => STOPPED,
         Some(Grade::Unclear | Grade::Fails) if args.check.is_some() => DOES_NOT_HOLD,

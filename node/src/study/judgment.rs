@@ -3,7 +3,7 @@
 use rumormill_topology::Topology;
 use serde::Serialize;
 
-use crate::config::roles::Liars;
+use crate::description::roles::Liars;
 use crate::verdict::criterion::{Grade, Scale};
 use crate::verdict::outcome::{End, Outcome};
 

@@ -9,7 +9,7 @@ use rumormill_simulator::network::{Action, Simulation};
 use rumormill_simulator::trainer::ModelTrainer;
 use rumormill_topology::Topology;
 
-use crate::config::roles::{Nodes, find_all, label};
+use crate::description::roles::{Nodes, find_all, label};
 
 /// The value of one of these flags: `NODES:FROM[-TO]`.
 #[derive(Clone, Debug, PartialEq)]

@@ -14,16 +14,17 @@ use rumormill_topology::Topology;
 
 use super::args::StudyArgs;
 use super::outage::Outage;
-use super::python::{Function, PythonAttack, PythonRule, Role};
+use super::python::PythonRule;
 use super::rule::StudyRule;
 use super::trial::{Kind, Trial, Variant};
 use super::{real, simulated};
-use crate::config::prepared::Prepared;
-use crate::config::roles::Attack;
 use crate::console::usage;
+use crate::description::roles::Attack;
 use crate::jobs::local::args::LocalArgs;
 use crate::jobs::local::plan::LocalPlan;
-use crate::member::earlier_model::with_earlier_model;
+use crate::launch::earlier_model::with_earlier_model;
+use crate::prepare::prepared::Prepared;
+use crate::program::python::{Function, PythonAttack, Role};
 use crate::verdict::outcome::{End, Outcome};
 
 /// What distinguishes plans before they get their faults.
@@ -180,7 +181,16 @@ impl Runner {
 
     /// Gives the plan of a trial the attacks and the rule that the user has written, and returns them.
     fn give_functions(&self, plan: &mut LocalPlan, trial: &Trial) -> Vec<Arc<Function>> {
-        let new = |role, file| Function::new(&self.args, role, file, trial.seed, &self.stop);
+        let new = |role, file: &str| {
+            Function::new(
+                &self.args.python,
+                role,
+                file,
+                self.args.path_of(file),
+                trial.seed,
+                &self.stop,
+            )
+        };
         let mut attacks = BTreeMap::new();
         for (liar, (&node, attack)) in trial.liars.iter().enumerate() {
             let Attack::Python(file) = attack else { continue };

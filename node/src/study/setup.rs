@@ -12,14 +12,15 @@ use rumormill_topology::format::write_with_labels;
 use super::design::{Design, Question};
 use super::folder::Settings;
 use super::judgment::Criterion;
-use super::python::{self, sources};
+use super::python::sources;
 use super::runner::Runner;
 use super::trial::{Trial, Variant};
-use crate::config::fault::fits;
-use crate::config::roles::{Attack, Liars, Nodes, Role, cast};
 use crate::console::{refuse_if, subject, usage};
+use crate::description::roles::{Attack, Liars, Nodes, Role, cast};
 use crate::jobs::local::links;
+use crate::prepare::lab::fits;
 use crate::program::process::words;
+use crate::program::python;
 use crate::verdict::criterion::Scale;
 
 /// The file in which `rumormill.study` describes the source of its model.
@@ -30,7 +31,7 @@ pub(super) fn design(runner: &Runner) -> Result<Design> {
     let Runner { args, topology, .. } = runner;
     let nodes = topology.node_count();
     refuse_if(nodes < 2, "a study needs at least two nodes, because one must be honest")?;
-    if let Some(session) = crate::config::program::session(&args.local.run.inputs)? {
+    if let Some(session) = crate::prepare::program::session(&args.local.run.inputs)? {
         session.keep_first_parameters();
     }
     let mut variants = Vec::new();

@@ -20,11 +20,11 @@ use rumormill_simulator::trainer::{Auditors, LearningTask, ModelTrainer, NodeSpe
 
 use super::outage::{Outage, Schedule};
 use crate::config::emulation::Impairment;
-use crate::config::fault::Lab;
 use crate::daemon::report::standstill::Standstill;
 use crate::daemon::report::treatment::Observer;
 use crate::jobs::local::links::standstill_limit;
 use crate::jobs::local::plan::LocalPlan;
+use crate::prepare::lab::Lab;
 use crate::verdict::outcome::{End, Outcome, worst};
 
 /// A simulated network with real models.

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use serde::Serialize;
 
-use crate::config::roles::Liars;
+use crate::description::roles::Liars;
 use crate::verdict::outcome::Outcome;
 
 /// What the faulty nodes do in a run.

@@ -3,8 +3,8 @@
 use rumormill::model::objective::Evaluation;
 use serde::Serialize;
 
-use crate::config::prepared::Prepared;
 use crate::daemon::report::measure::Measure;
+use crate::prepare::prepared::Prepared;
 
 /// A run must gain this much accuracy or R², or this part of any other score, to show a cost.
 const LEARNED_MIN: f64 = 0.05;

@@ -3,9 +3,9 @@
 use rumormill_topology::Topology;
 use serde::{Deserialize, Serialize};
 
-use crate::config::roles::{Liars, NAMED_MAX, label};
 use crate::daemon::report::summary::NodeSummary;
 use crate::daemon::report::treatment::{FailedTest, Treatment};
+use crate::description::roles::{Liars, NAMED_MAX, label};
 
 /// How a run has ended for its honest nodes.
 #[derive(

@@ -6,8 +6,8 @@ use rumormill_topology::Topology;
 use rumormill_topology::structure::parts_without;
 use serde::Serialize;
 
-use crate::config::roles::{Liars, label};
 use crate::daemon::report::defense::Defense;
+use crate::description::roles::{Liars, label};
 
 /// How many nodes are faulty, and how many may be.
 #[derive(Clone, Debug, Serialize)]

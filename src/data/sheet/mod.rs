@@ -6,9 +6,11 @@
 mod dialect;
 mod grid;
 pub(super) mod json;
+#[cfg(feature = "tables")]
 pub(super) mod parquet;
 #[cfg(test)]
 mod tests;
+#[cfg(feature = "tables")]
 pub(super) mod workbook;
 
 use std::panic::{AssertUnwindSafe, catch_unwind};

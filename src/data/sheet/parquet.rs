@@ -14,6 +14,7 @@ use serde_json::Value as Json;
 
 use super::grid::{Grid, Value, check_size};
 use super::{Object, Sheet, guarded, json};
+use crate::folder::unescaped;
 use crate::{excerpt, listed};
 
 const DAY_US: i64 = 86_400_000_000;
@@ -161,19 +162,6 @@ fn partition(path: &Path) -> Cells {
         .filter_map(|folder| folder.to_str()?.split_once('='))
         .map(|(name, value)| (unescaped(name), field(value)))
         .collect()
-}
-
-/// A text in which `%20` stands for a blank, as in URLs.
-pub(crate) fn unescaped(text: &str) -> String {
-    let mut parts = text.split('%');
-    let mut bytes = Vec::from(parts.next().unwrap_or_default());
-    for part in parts {
-        match part.get(..2).and_then(|digits| u8::from_str_radix(digits, 16).ok()) {
-            Some(byte) => bytes.extend([byte].into_iter().chain(part.bytes().skip(2))),
-            None => bytes.extend("%".bytes().chain(part.bytes())),
-        }
-    }
-    String::from_utf8_lossy(&bytes).into()
 }
 
 /// Numbers that sort the columns of a file, and then those of its `partition`, so that the labels stay last.

@@ -8,7 +8,7 @@ use crate::base::id::Origin;
 use crate::base::time::Time;
 use crate::consensus::genesis::{Founding, PRESENT_MAX, Presence};
 use crate::protocol::message::Start;
-use crate::run::manifest::Founders;
+use crate::run::manifest::{Founders, Graph, Manifest, Vacancies};
 
 impl Deciding {
     /// Until the run has started: announces this node, and names the founders if it has the run's key.
@@ -24,7 +24,11 @@ impl Deciding {
             let present = gathering.present(now).len();
             gathering.await_founders(if now < until { members } else { members.min(present) });
         }
-        if let Some(founders) = gathering.found(&run.me, now) {
+        if self.vacancies(&run.rules.manifest, now).is_some_and(|open| open != Vacancies::default())
+        {
+            return;
+        }
+        if let Some(founders) = self.gathering.as_ref().and_then(|all| all.found(&run.me, now)) {
             let founding = Founding::sign(&run.rules.id, key, founders);
             self.adopt_founders(run, founding, out);
         }
@@ -43,7 +47,10 @@ impl Deciding {
         else {
             return false;
         };
-        if !founding.is_valid(&rules.id, rules.scheme, key, usize::from(*minimum)) {
+        let fits = |graph: &Graph| graph.vacancies(&founding.founders) == Vacancies::default();
+        if !founding.is_valid(&rules.id, rules.scheme, key, usize::from(*minimum))
+            || !rules.manifest.graph.as_ref().is_none_or(fits)
+        {
             return false;
         }
         if self.gathering.take().is_some() {
@@ -83,6 +90,12 @@ impl Deciding {
     /// The number of nodes that are present, and the number that is needed, while the run gathers its founders.
     pub fn gathering(&self, now: Time) -> Option<(usize, usize)> {
         self.gathering.as_ref().map(|gathering| (gathering.present(now).len(), gathering.minimum()))
+    }
+
+    /// What the graph of a run lacks while that gathers its founders. It starts when each place has exactly one node.
+    pub fn vacancies(&self, manifest: &Manifest, now: Time) -> Option<Vacancies> {
+        let present = self.gathering.as_ref()?.present(now).into_iter().map(|node| node.id);
+        Some(manifest.graph.as_ref()?.vacancies(&Vec::from_iter(present)))
     }
 
     /// What this node tells neighbors while it waits for the founders.

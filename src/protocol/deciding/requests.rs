@@ -80,7 +80,7 @@ impl Requests {
         let rules = &run.rules;
         let height = chain.certified() + 1;
         let is_member = chain.origin(&run.me).is_some();
-        let may_ask = rules.manifest.admission != Admission::Closed && !run.follows;
+        let may_ask = !rules.manifest.is_closed() && !run.follows;
         if is_member || !may_ask || self.join_asked.is_some_and(|asked| asked >= height) {
             return;
         }

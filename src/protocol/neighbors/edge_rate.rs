@@ -35,7 +35,11 @@ pub(in crate::protocol) struct Tempo {
 impl Neighbors {
     /// Exchanges per second on the edge to a neighbor, both ends together.
     pub(super) fn edge_rate(&self, run: &Run, peer: NodeId, tempo: Tempo) -> f64 {
-        let share = run.config.edge_shares.get(&peer).copied().unwrap_or(1.0);
+        let share = match &run.rules.manifest.graph {
+            Some(graph) => graph.share(&run.me, &peer),
+            None => run.config.edge_shares.get(&peer).copied(),
+        };
+        let share = share.unwrap_or(1.0);
         let (round_trip_s, quiet) = self.all.get(&peer).map_or((0.0, 0), |link| {
             (link.exchanges.round_trip_s.unwrap_or(0.0), link.exchanges.quiet)
         });

@@ -209,9 +209,9 @@ impl Manifest {
             "must be above {DIRECT_VERSION} for the settings in spsa"
         );
         require!(
-            version > RATINGS_VERSION || self.balance.is_none(),
+            version > RATINGS_VERSION || (self.balance.is_none() && self.graph.is_none()),
             "version",
-            "must be above {RATINGS_VERSION} for the settings in balance"
+            "must be above {RATINGS_VERSION} for the settings in balance and graph"
         );
         require!(
             version > RATINGS_VERSION

@@ -39,6 +39,7 @@ impl Rules {
                     manifest.key.is_some_and(|key| invitation.is_for(run, self.scheme, &key, id))
                 };
                 is_signed()
+                    && !manifest.is_closed()
                     && match manifest.admission {
                         Admission::Open => invitation.as_ref().is_none_or(is_for),
                         Admission::Invited => invitation.as_ref().is_some_and(is_for),

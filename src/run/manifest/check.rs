@@ -76,7 +76,8 @@ impl Manifest {
         self.check_subspace()?;
         self.check_spsa()?;
         self.check_black_box()?;
-        self.check_founders()
+        self.check_founders()?;
+        self.check_graph()
     }
 
     fn check_own_rows(&self) -> Result<(), ManifestError> {

@@ -5,6 +5,7 @@
 
 mod black_box;
 mod check;
+mod graph;
 mod momenta;
 mod sparse;
 mod spsa;
@@ -16,6 +17,7 @@ pub use black_box::{
 };
 pub use check::ManifestError;
 pub(crate) use check::require;
+pub use graph::{Graph, NODE_NAME_LEN_MAX, Rates, Vacancies};
 pub use momenta::Parts;
 pub use spsa::{Costly, SEATS, Spsa, Width};
 pub use subspace::{
@@ -28,7 +30,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::base::id::{NodeId, RunId};
 use crate::base::keys::Scheme;
-use crate::consensus::voters::VoteRule;
+use crate::consensus::voters::{EARLY_VOTERS, VoteRule};
 use crate::data::balance::Balance;
 use crate::data::schema::Schema;
 use crate::model::objective::{ModelSpec, SCRIPT};
@@ -230,6 +232,9 @@ pub struct Manifest {
     /// With SPSA, how members balance their draws. Without it, they draw all rows equally often.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub balance: Option<Balance>,
+    /// The graph whose nodes are the only members. Without it, nodes connect to any that they find.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub graph: Option<Graph>,
 }
 
 pub(crate) fn is_default<T: Default + PartialEq>(value: &T) -> bool {
@@ -263,6 +268,14 @@ pub struct Difference {
 pub fn usual_rounds_per_height(founders: usize, has_audits: bool) -> u32 {
     let rounds = if founders > 32 { 16 } else { 8 };
     if has_audits { rounds / 2 } else { rounds }
+}
+
+/// Seconds after which the first three members decide together. Until then, the creator can remove one that it does not know.
+const EARLY_S: u32 = 120;
+
+/// The [`Manifest::early_s`] of a run with this number of founders.
+pub fn early_s(founders: u16) -> u32 {
+    if usize::from(founders) < EARLY_VOTERS { EARLY_S } else { 0 }
 }
 
 impl Manifest {
@@ -309,6 +322,7 @@ impl Manifest {
             black_box: None,
             spsa: None,
             balance: None,
+            graph: None,
         }
     }
 
@@ -362,6 +376,11 @@ impl Manifest {
     /// Its derived JSON.
     pub(crate) fn json(&self) -> String {
         serde_json::to_string(self).expect("all keys are text")
+    }
+
+    /// Whether the founders stay the only members.
+    pub fn is_closed(&self) -> bool {
+        self.admission == Admission::Closed || self.graph.is_some()
     }
 
     /// Whether the run judges members by their records over several rounds, as MoNNA does.

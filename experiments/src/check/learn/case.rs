@@ -14,10 +14,10 @@ use rumormill::run::manifest::PROBES;
 use rumormill::sparse::finding::Finding;
 use rumormill::subspace::projected_gradient::Gradient;
 use rumormill_node::config::gradient::GradientChoice;
-use rumormill_node::config::prepared::Prepared;
-use rumormill_node::config::run_args::RunArgs;
 use rumormill_node::daemon::report::findings::FindingLine;
 use rumormill_node::daemon::report::summary::{NodeSummary, Passes};
+use rumormill_node::description::RunDescription;
+use rumormill_node::prepare::prepared::Prepared;
 use rumormill_simulator::network::founders;
 use rumormill_topology::family::Family;
 
@@ -67,11 +67,11 @@ pub(super) struct Ended {
 #[derive(Parser)]
 struct Flags {
     #[command(flatten)]
-    run: RunArgs,
+    run: RunDescription,
 }
 
 /// The settings that these flags of `rumormill local` give.
-pub(super) fn run_args(flags: &[String]) -> Result<RunArgs> {
+pub(super) fn run_args(flags: &[String]) -> Result<RunDescription> {
     Ok(Flags::try_parse_from(["rumormill".to_owned()].iter().chain(flags))?.run)
 }
 

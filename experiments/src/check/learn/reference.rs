@@ -6,7 +6,7 @@ use rumormill::model::objective::{Objective, Scratch, Split, TableModel};
 use rumormill::model::params::State;
 use rumormill::run::manifest::PROBES;
 use rumormill::subspace::projected_gradient::Gradient;
-use rumormill_node::config::prepared::Prepared;
+use rumormill_node::prepare::prepared::Prepared;
 
 /// The learning rates that are tried, without and with hidden layers. Each falls linearly to zero.
 const RATES: [[f64; 2]; 2] = [[0.1, 0.01], [0.02, 0.003]];

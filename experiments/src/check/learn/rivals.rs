@@ -9,7 +9,7 @@ use anyhow::Result;
 use rumormill::base::sample::KeyedRng;
 use rumormill::data::Dataset;
 use rumormill::model::objective::{Objective, Scratch, Split, TableModel};
-use rumormill_node::config::prepared::Prepared;
+use rumormill_node::prepare::prepared::Prepared;
 
 /// The number of rounds, unless the run has fewer steps.
 const ROUNDS: u64 = 100;

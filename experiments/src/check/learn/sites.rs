@@ -20,9 +20,9 @@ use rumormill::run::manifest::{MethodKind, RATINGS_VERSION};
 use rumormill::sparse::judge::COMPARED_MIN;
 use rumormill::subspace::projected_gradient::Gradient;
 use rumormill_node::config::gradient::GradientChoice;
-use rumormill_node::config::language::look;
-use rumormill_node::config::own_rows::FoundersRows;
-use rumormill_node::config::prepared::Prepared;
+use rumormill_node::config::look::look;
+use rumormill_node::description::FoundersRows;
+use rumormill_node::prepare::prepared::Prepared;
 use rumormill_simulator::network::founders;
 
 use super::case::{LIMIT_S, run_args};

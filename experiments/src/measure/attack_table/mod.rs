@@ -21,7 +21,7 @@ use rumormill::aggregation::Rule;
 use rumormill::data::source::DIGITS;
 use rumormill::fault::Fault;
 use rumormill::run::manifest::MethodKind;
-use rumormill_node::config::prepared::cores;
+use rumormill_node::prepare::prepared::cores;
 use rumormill_node::study::pool::parallel;
 use rumormill_simulator::presence::Presence;
 use rumormill_simulator::trainer::Auditors;

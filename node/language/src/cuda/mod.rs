@@ -6,16 +6,14 @@
 
 #![expect(unsafe_code, reason = "the arguments of a launch cannot be checked by the compiler")]
 
-use std::sync::OnceLock;
-
 use candle_core::cuda_backend::WrapErr;
+use candle_core::cuda_backend::cudarc::driver::result;
 use candle_core::cuda_backend::cudarc::driver::sys::CUmemPool_attribute;
-use candle_core::cuda_backend::cudarc::driver::{LaunchConfig, result};
-use candle_core::cuda_backend::cudarc::nvrtc::{CompileOptions, compile_ptx_with_opts};
-use candle_core::{CudaDevice, Result, bail};
+use candle_core::{CudaDevice, Result};
 
 pub(super) mod pass;
 pub(super) mod state;
+mod unit;
 
 /// Opens a GPU for one model.
 ///
@@ -49,45 +47,6 @@ fn keep_memory(device: &CudaDevice) -> Result<()> {
     }
 }
 
-/// A file of kernels.
-struct Unit {
-    /// The name under which candle keeps the loaded kernels.
-    name: String,
-    source: &'static str,
-    /// Constants, in the form of the compiler option `-D`.
-    constants: Vec<String>,
-    /// Whether the compiler may join a product and a sum, so that they are rounded only once.
-    fused: bool,
-    compiled: OnceLock<std::result::Result<String, String>>,
-}
-
-impl Unit {
-    /// The compiled file. The toolkit's compiler (NVRTC), which candle links anyway, compiles it once per process. So
-    /// the GPU, of any model, runs the same source text that tests run on the CPU.
-    fn compiled(&self) -> Result<&str> {
-        let compile = || {
-            let options = self.constants.iter().map(|constant| format!("-D{constant}")).collect();
-            let options = CompileOptions {
-                fmad: Some(self.fused),
-                ftz: Some(false),
-                options,
-                ..Default::default()
-            };
-            let compiled = compile_ptx_with_opts(self.source, options);
-            compiled.map(|code| code.to_src()).map_err(|error| format!("{error:?}"))
-        };
-        match self.compiled.get_or_init(compile) {
-            Ok(code) => Ok(code),
-            Err(error) => bail!("the kernels of {} do not compile: {error}", self.name),
-        }
-    }
-
-    /// Compiles the file and loads a kernel of it before the kernel is needed.
-    fn load(&self, device: &CudaDevice, kernel: &str) -> Result<()> {
-        device.get_or_load_custom_func(kernel, &self.name, self.compiled()?).map(|_| ())
-    }
-}
-
 /// Compiles and loads all kernels for a model. So problems with the GPU's software, or with this model on a GPU, show
 /// at the start.
 pub(super) fn prepare(device: &candle_core::Device, head: usize, heads: usize) -> Result<()> {
@@ -98,37 +57,13 @@ pub(super) fn prepare(device: &candle_core::Device, head: usize, heads: usize) -
     attention.load(device, "attention")
 }
 
-/// A launch of `blocks` blocks with `threads` threads each.
-fn blocks(blocks: usize, threads: u32) -> Result<LaunchConfig> {
-    let Ok(blocks) = u32::try_from(blocks) else {
-        bail!("too many blocks of threads for one launch: {blocks}")
-    };
-    Ok(LaunchConfig { grid_dim: (blocks, 1, 1), block_dim: (threads, 1, 1), shared_mem_bytes: 0 })
-}
-
-/// Launches a kernel on a device's stream: `launch!(device, unit, "name", grid, arguments…)`. The arguments are
-/// references.
-macro_rules! launch {
-    ($device:expr, $unit:expr, $name:expr, $grid:expr, $($argument:expr),+ $(,)?) => {{
-        let unit = $unit;
-        let kernel = $device.get_or_load_custom_func($name, &unit.name, unit.compiled()?)?;
-        let mut builder = kernel.builder();
-        $(builder.arg($argument);)+
-        // SAFETY: the arguments match the kernel's in number, order and type. The kernel reads and writes only inside
-        // the slices: every use of this macro checks their lengths first. The numbers on the device that describe
-        // sequences come from `Batch`, which computed them from the sequences themselves.
-        unsafe { builder.launch($grid) }.w()?;
-    }};
-}
-use launch;
-
 #[cfg(test)]
 pub(super) mod tests {
-    use super::*;
+    use super::unit::blocks;
 
     /// The first GPU.
     pub(crate) fn gpu() -> candle_core::Device {
-        crate::device::open(rumormill_model::objective::device::Device::Cuda(0)).expect("a GPU")
+        super::open(0).expect("a GPU")
     }
 
     #[test]

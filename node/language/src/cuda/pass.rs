@@ -11,7 +11,7 @@ use candle_core::cuda_backend::cudarc::driver::{
 };
 use candle_core::{CudaDevice, CudaStorage, Layout, Result, Storage, Tensor, bail};
 
-use super::{Unit, blocks, launch};
+use super::unit::{Unit, blocks, launch};
 use crate::kernel::{Activation, Reach};
 
 /// `THREADS` in the kernels.

@@ -15,7 +15,7 @@ use rumormill_base::float::pow2_f64;
 use rumormill_model::direction::{BLOCK_PARAMETERS, Page};
 use rumormill_model::params::{End, Layout as Tensors, Mark, State, Update, UpdateTable, units_of};
 
-use super::{Unit, blocks, launch};
+use super::unit::{Unit, blocks, launch};
 
 /// `THREADS` in the kernels.
 const THREADS: u32 = 256;

@@ -7,8 +7,8 @@ use std::path::Path;
 
 use candle_core::quantized::GgmlDType;
 
-use super::{
-    Dtype, Folder, FolderError, Stored, TensorPlace, WeightFile, ends_in, halves_of_heads, hash,
+use super::files::{
+    Blocks, Folder, FolderError, TensorPlace, WeightFile, ends_in, halves_of_heads, hash,
 };
 use crate::config::Config;
 use crate::gguf::config::{config_json, name_in_transformers, turns_neighbors};
@@ -17,15 +17,7 @@ use crate::gguf::{Gguf, GgufError, nonlinear};
 use crate::packed::Packed;
 use crate::tokenizer::Tokenizer;
 use rumormill_data::file::OpenFile;
-
-/// How a GGUF file stores a tensor.
-#[derive(Clone, Copy)]
-pub(super) struct Blocks {
-    dtype: GgmlDType,
-    is_nonlinear: bool,
-    /// The number of rows of a head, if pairs of rows that are half a head apart stand next to each other.
-    paired: Option<usize>,
-}
+use rumormill_model::safetensors::{Dtype, Stored};
 
 /// The tensor with one factor per frequency of the rotary angles.
 const FACTORS: &str = "rope_freqs.weight";

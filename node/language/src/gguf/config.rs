@@ -2,7 +2,7 @@
 
 use serde_json::{Value, json};
 
-use super::Gguf;
+use super::file::Gguf;
 use crate::config::Stretch;
 
 /// Architectures that are read.

@@ -9,7 +9,7 @@ use std::collections::BTreeMap;
 
 use serde_json::{Map, Value, json};
 
-use super::Gguf;
+use super::file::Gguf;
 use crate::tokenizer::{added_token, marked_spaces};
 
 /// The words of GPT-2.

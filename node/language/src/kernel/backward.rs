@@ -6,7 +6,7 @@
 
 use multiversion::multiversion;
 
-use super::{Activation, dot, erf, exp, exponentials, largest, sums};
+use super::forward::{Activation, add_columns, dot, erf, exp, exponentials, largest, sums};
 
 /// `1/√(2π)`.
 const NORMAL_DENSITY: f32 = 0.398_942_3;
@@ -93,13 +93,6 @@ pub(crate) fn silu_times_and_grads(gate: &mut [f32], up: &mut [f32], out: &mut [
 /// `x · other`.
 pub(crate) fn times(values: &mut [f32], other: &[f32]) {
     values.iter_mut().zip(other).for_each(|(value, other)| *value *= other);
-}
-
-/// `sum + Σ rows`, column by column.
-pub(crate) fn add_columns(values: &[f32], sum: &mut [f32]) {
-    for row in values.chunks_exact(sum.len()) {
-        sum.iter_mut().zip(row).for_each(|(sum, value)| *sum += value);
-    }
 }
 
 /// Layer normalization `y = w · n + b` with `n = (x − mean) / deviation`. Overwrites `x` with `dx`, and adds to the

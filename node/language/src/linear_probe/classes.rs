@@ -5,7 +5,8 @@ use std::sync::Arc;
 use rumormill_data::Dataset;
 use rumormill_model::objective::Split;
 
-use super::{Examples, Goal, StandardizedHead, Sums};
+use super::goal::{Examples, Goal, Sums};
+use super::standardized::StandardizedHead;
 use crate::export::NewHead;
 use crate::kernel;
 

@@ -8,7 +8,8 @@ use std::sync::Arc;
 
 use rumormill_model::objective::{LinearHead, Split};
 
-use super::{Examples, Goal, StandardizedHead, Sums};
+use super::goal::{Examples, Goal, Sums};
+use super::standardized::StandardizedHead;
 use crate::export::NewHead;
 use crate::kernel;
 use crate::objective::next_token::Prediction;

@@ -12,8 +12,9 @@ use candle_core::{Result, Tensor};
 use rumormill_model::objective::Split;
 use rumormill_model::params::TensorSpec;
 
-use super::heads::backward::LOGITS_MAX;
-use super::{LanguageModel, PASS_TOKENS, Pass, Passes, Rows};
+use super::heads::logits::LOGITS_MAX;
+use super::model::LanguageModel;
+use super::passes::{PASS_TOKENS, Pass, Passes, Rows};
 use crate::block::Trace;
 use crate::config::Config;
 use crate::gradient::TensorGradients;

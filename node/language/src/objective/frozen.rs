@@ -8,7 +8,8 @@ use rumormill_model::objective::device::Device;
 use rumormill_model::objective::{HEAD_TOKENS, Objective, Scratch, Split};
 use rumormill_model::params::State;
 
-use super::{LanguageModel, Rows};
+use super::model::LanguageModel;
+use super::passes::Rows;
 use crate::export::Classifier;
 use crate::folder::Folder;
 use crate::load::LanguageError;

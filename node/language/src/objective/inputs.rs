@@ -4,7 +4,8 @@ use candle_core::{Result, Tensor};
 use rumormill_model::objective::{Scratch, Split};
 use rumormill_model::params::State;
 
-use super::{CPU_EVALUATION_TOKENS, LanguageModel, Pass, Passes};
+use super::model::{CPU_EVALUATION_TOKENS, LanguageModel};
+use super::passes::{Pass, Passes};
 use crate::model::{self, Half};
 use crate::view::Source;
 

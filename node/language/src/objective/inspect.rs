@@ -3,7 +3,7 @@
 use rumormill_model::objective::{Scratch, Split};
 use rumormill_model::params::State;
 
-use super::LanguageModel;
+use super::model::LanguageModel;
 use crate::op;
 use crate::view::Source;
 

@@ -3,7 +3,7 @@
 use candle_core::{Result, Tensor};
 
 use super::heads::Targets;
-use super::{Pass, Passes};
+use super::passes::{Pass, Passes};
 use crate::kernel::backward::exponentials_of_rows;
 use crate::model::Table;
 use crate::op;

@@ -9,8 +9,9 @@ use ndarray::linalg::general_mat_mul;
 use ndarray::{ArrayView2, ArrayViewMut2, Axis, Slice};
 use rayon::prelude::*;
 
-use super::{Angles, kernel, slice, slice_mut};
+use super::forward::{Angles, slice, slice_mut};
 use crate::batch::Batch;
+use crate::kernel;
 use crate::kernel::{Activation, Reach};
 
 /// Reads the values of several tensors in host memory.

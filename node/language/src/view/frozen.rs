@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use candle_core::{DType, Device, Result, Tensor};
 
-use super::{ALIGNMENT, places_in_view};
+use super::places::{ALIGNMENT, places_in_view};
 use crate::load::Core;
 use crate::model::{self, Half};
 use crate::op::backward::change;

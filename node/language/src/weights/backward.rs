@@ -4,7 +4,7 @@
 
 use candle_core::{Result, Tensor};
 
-use super::{ADAPTER_SCALE, Linear, Weight};
+use super::forward::{ADAPTER_SCALE, Linear, Weight};
 use crate::kernel::{self, Activation};
 use crate::op;
 use crate::op::backward::bias_activation_and_grad;
@@ -59,7 +59,7 @@ impl Linear {
         parts.add_product(&self.weight, dy, x);
         if let Some(bias) = self.bias.as_ref().filter(|bias| bias.trained.is_some()) {
             let mut sum = vec![0.0; dy.dim(1)?];
-            op::with(dy, |dy| kernel::backward::add_columns(dy, &mut sum))?;
+            op::with(dy, |dy| kernel::add_columns(dy, &mut sum))?;
             parts.add_vector(bias, sum);
         }
         if let Some((down, up)) = &self.adapter {

@@ -8,7 +8,7 @@ use crate::cli::which_run::existing_directory;
 use crate::console::usage;
 use crate::daemon::report::api::Request;
 
-/// Change how a running node behaves, in a run created with `init --lab`.
+/// Change how a running node behaves, in a run created with `init --lab` or `share --lab`.
 #[derive(Clone, Debug, clap::Args)]
 pub(crate) struct FaultArgs {
     #[command(subcommand)]
@@ -20,6 +20,7 @@ enum FaultCommand {
     /// Start to misbehave
     Set {
         /// Kind of fault: sign-flip, alie, silent, equivocation, …
+        #[arg(value_parser = kind)]
         kind: FaultKind,
         /// Strength of the fault
         #[arg(long)]
@@ -34,6 +35,15 @@ enum FaultCommand {
         #[arg(long, value_name = "DIR", env = "RUMORMILL_DATA_DIR")]
         data_dir: Option<std::path::PathBuf>,
     },
+}
+
+fn kind(text: &str) -> Result<FaultKind, String> {
+    if text.ends_with(".py") {
+        return Err(format!(
+            "a running node cannot load an attack; start it with `rumormill node --faulty {text}`"
+        ));
+    }
+    text.parse().map_err(|error| format!("{error}"))
 }
 
 /// Runs `rumormill fault`.

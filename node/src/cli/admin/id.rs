@@ -23,9 +23,9 @@ pub(crate) fn run(args: &IdArgs) -> Result<u8> {
     let (peer, node) = (identity.peer_id(), identity.node_id());
     if args.json {
         let object = serde_json::json!({ "peer_id": peer.to_string(), "node_id": node });
-        crate::console::print(&format!("{object}\n"))?;
+        crate::terminal::print(&format!("{object}\n"))?;
     } else {
-        crate::console::print(&format!("peer id  {peer}\nnode id  {node}\n"))?;
+        crate::terminal::print(&format!("peer id  {peer}\nnode id  {node}\n"))?;
     }
     Ok(0)
 }

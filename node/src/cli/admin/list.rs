@@ -3,12 +3,13 @@
 use anyhow::Result;
 
 use crate::cli::admin::resume::{Stopped, stopped};
-use crate::console::{model_name, print};
+use crate::console::model_name;
 use crate::daemon::report::api::{Answer, Request};
 use crate::daemon::report::control::ask;
 use crate::driver::{WaitingCommand, waiting_commands};
 use crate::member::directory::home;
 use crate::storage::running;
+use crate::terminal::print;
 
 /// Runs `rumormill list`.
 pub(crate) fn run() -> Result<u8> {

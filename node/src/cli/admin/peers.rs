@@ -6,11 +6,11 @@ use anyhow::Result;
 
 use crate::cli::admin::status::ask;
 use crate::cli::which_run::existing_directory;
-use crate::console::report;
 use crate::daemon::report::api::{Answer, Request};
 use crate::daemon::report::members;
 use crate::daemon::report::members::MemberLine;
 use crate::storage::file::newest;
+use crate::terminal::report;
 
 /// Show what each member has given, and how this node rates it. This works after the end, too
 #[derive(Clone, Debug, clap::Args)]

@@ -107,7 +107,7 @@ async fn serve(mut relay: RelayServer) -> Result<()> {
 
 /// Prints the relay's address.
 fn tell(address: &Multiaddr) -> Result<()> {
-    crate::console::print(&format!("{address}\n"))?;
+    crate::terminal::print(&format!("{address}\n"))?;
     say!("nodes use this relay with --relay {address}, or with the variable RUMORMILL_RELAY");
     if matches!(reach(address), Reach::Private | Reach::Loopback) {
         say!(

@@ -7,9 +7,9 @@ use anyhow::{Context, Result, bail, ensure};
 
 use crate::config::run_file::RunFile;
 use crate::driver::waiting_commands;
-use crate::member::command_line::{Note, noted, started};
+use crate::launch::command_line::{Note, noted, started};
+use crate::launch::save::has_ended;
 use crate::member::directory::home;
-use crate::member::save::has_ended;
 use crate::storage::file::newest;
 use crate::storage::running;
 

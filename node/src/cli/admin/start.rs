@@ -10,11 +10,11 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, Result};
 
 use crate::cli::line::NodeCommand;
-use crate::console::print;
-use crate::member::command_line::{CRASHES, TICKET_VARIABLE, take_ticket};
+use crate::launch::command_line::{CRASHES, TICKET_VARIABLE, take_ticket};
 use crate::member::directory::home;
 use crate::storage::running;
 use crate::system::create_private_folder;
+use crate::terminal::print;
 
 /// Time between two looks at a node that starts or stops.
 pub(super) const PAUSE: Duration = Duration::from_millis(20);
@@ -96,7 +96,7 @@ fn follow(
                 awaits_ticket = false;
                 print(&text)?;
             } else {
-                crate::console::write_stderr(&format!("{text}"));
+                crate::console::tell(&format!("{text}"));
             }
             line.clear();
         }

@@ -6,7 +6,6 @@ use anyhow::{Result, anyhow};
 
 use crate::cli::which_run::existing_directory;
 use crate::config::run_file::RunFile;
-use crate::console::report;
 use crate::daemon::report::api::{Answer, Request};
 use crate::daemon::report::control;
 use crate::daemon::report::measure::Measure;
@@ -14,9 +13,10 @@ use crate::daemon::report::members;
 use crate::daemon::report::point::Point;
 use crate::daemon::report::wait::WaitLine;
 use crate::driver::waiting_commands;
+use crate::launch::save::has_ended;
 use crate::member::directory::home;
-use crate::member::save::has_ended;
 use crate::storage::file::{command_for, newest, oldest};
+use crate::terminal::report;
 
 /// Show the status of a running node.
 #[derive(Clone, Debug, clap::Args)]
@@ -95,7 +95,7 @@ fn check(directory: &Path) -> Result<u8> {
             (0, format!("ok: {}{}", view.progress(), follows.unwrap_or_default()))
         }
     };
-    crate::console::print(&(text + "\n"))?;
+    crate::terminal::print(&(text + "\n"))?;
     Ok(code)
 }
 

@@ -31,7 +31,7 @@ pub(crate) fn run(args: &WatchArgs) -> Result<u8> {
         })?;
     }
     let quality = view.quality().unwrap_or_else(|| "not measured yet".into());
-    crate::console::print(&format!("{}, {quality}\n", view.progress()))?;
+    crate::terminal::print(&format!("{}, {quality}\n", view.progress()))?;
     Ok(0)
 }
 

@@ -69,14 +69,18 @@ const TRAINING: &[Topic] = &[
     Topic {
         name: "init",
         summary: "Write run.toml, which every node of a run needs",
-        examples: &["--members 3 --data table.csv", "--members 4 --method spsa --lab"],
-        usual: "data members model method rounds admission lab out",
+        examples: &["--members 3 --data table.csv", "--topology ring.json --method spsa --lab"],
+        usual: "data members topology model method rounds admission lab out",
     },
     Topic {
         name: "node",
         summary: "Run a node of run.toml; it finds the others",
-        examples: &["--data-dir a", "--peer 192.0.2.7:4001 --export model"],
-        usual: "run data data-dir peer listen relay up-limit export ui",
+        examples: &[
+            "--data-dir a",
+            "--peer 192.0.2.7:4001 --export model",
+            "--as yew --faulty attack.py",
+        ],
+        usual: "run as faulty data data-dir peer listen relay up-limit export ui",
     },
 ];
 
@@ -135,7 +139,7 @@ const MEMBERS: &[Topic] = &[
     topic("leave", "Stop a node, and permanently give up its vote on updates", &["--data-dir a"]),
     topic(
         "fault",
-        "Make a node Byzantine, in a run created with `init --lab`",
+        "Make a node Byzantine, in a run created with --lab",
         &["set sign-flip --data-dir a"],
     ),
 ];

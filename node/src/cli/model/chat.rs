@@ -10,8 +10,9 @@ use std::time::{SystemTime, UNIX_EPOCH};
 use anyhow::{Context, Result, bail};
 use rumormill_language::{ChatTemplate, Completion, Folder, Generator, Message, Sampling};
 
-use crate::config::language::look;
-use crate::console::{print, refuse_if, usage};
+use crate::config::look::look;
+use crate::console::{refuse_if, usage};
+use crate::terminal::print;
 
 /// Talk with a language model, or let it continue texts.
 ///
@@ -81,7 +82,7 @@ pub(crate) fn run(args: &ChatArgs) -> Result<u8> {
     let interrupts = Interrupts::new()?;
     say!("Ctrl-C ends an answer, Ctrl-D ends the program");
     loop {
-        crate::console::write_stderr("> ");
+        crate::console::tell("> ");
         let mut line = String::new();
         if stdin.read_line(&mut line).context("cannot read from the terminal")? == 0 {
             say!("");

@@ -9,13 +9,13 @@ use anyhow::{Context, Result, bail};
 use serde_json::json;
 
 use crate::cli::which_run::existing_directory;
-use crate::console::report;
 use crate::daemon::report::api::{Answer, Request};
 use crate::daemon::report::control;
 use crate::member::replay::Replayed;
 use crate::storage::checkpoint::{self, path_in};
 use crate::storage::file::newest;
 use crate::storage::identity::DirectoryLock;
+use crate::terminal::report;
 
 /// Save a checkpoint of the current model, from which the node can start (a running node also does this automatically)
 #[derive(Clone, Debug, clap::Args)]

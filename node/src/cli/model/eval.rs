@@ -9,14 +9,14 @@ use rumormill::model::objective::{BLACK_BOX, Objective, Scratch, Split};
 use crate::cli::model::models::description;
 use crate::cli::model::source::{ModelSource, model};
 use crate::cli::which_run::fitting;
-use crate::config::busy::busy;
-use crate::console::report;
 use crate::daemon::compute::FinalModel;
+use crate::launch::export::describe;
 use crate::member::directory::home;
-use crate::member::export::describe;
+use crate::prepare::busy::busy;
 use crate::storage::file::newest;
 use crate::storage::log::LOG_NAME;
 use crate::storage::models::{self, HeldOut, KeptModel, MODEL};
+use crate::terminal::report;
 
 const NO_ROWS: &str = "a black box has no rows to measure on; `rumormill models` shows the value at which its run ended";
 

@@ -7,10 +7,10 @@ use rumormill::model::objective::ModelSpec;
 
 use crate::cli::model::source::{ModelSource, model};
 use crate::cli::which_run::existing_directory;
-use crate::config::script::fixed_file;
 use crate::console::usage;
 use crate::daemon::report::members;
-use crate::member::export::export_folder;
+use crate::launch::export::export_folder;
+use crate::prepare::script::fixed_file;
 use crate::storage::export;
 use crate::storage::file::newest;
 

@@ -11,11 +11,11 @@ use rumormill::data::source::{Content, DataSource, is_idx_folder};
 use rumormill::data::{Raw, Values, class_doubts, text};
 use rumormill::model::objective::language::LanguageTask;
 
-use crate::config::given::Given;
 use crate::config::inputs::Inputs;
-use crate::config::language::look;
-use crate::config::own_rows::SummaryFile;
-use crate::config::run_args::TaskName;
+use crate::config::look::look;
+use crate::config::settings::Given;
+use crate::description::TaskName;
+use crate::prepare::own_rows::SummaryFile;
 
 /// Show how a data file is read: its columns, what they hold, and the labels. The flags are those of training
 #[derive(Clone, Debug, clap::Args)]
@@ -84,13 +84,13 @@ pub(crate) fn run(args: &LookArgs) -> Result<u8> {
         args.inputs.ignore_columns.iter().collect::<Vec<_>>(),
     ];
     let apart = named.concat().iter().filter_map(|name| name.parse().ok()).collect();
-    crate::console::print(&described(&raw, &apart, content))?;
+    crate::terminal::print(&described(&raw, &apart, content))?;
     Ok(0)
 }
 
 fn summarize(source: &DataSource) -> Result<u8> {
     let (outline, summary) = source.outline(&look)?;
-    crate::console::print(
+    crate::terminal::print(
         &(serde_json::to_string_pretty(&SummaryFile { outline, summary })? + "\n"),
     )?;
     Ok(0)

@@ -40,7 +40,7 @@ pub(crate) fn run(args: &ModelsArgs) -> Result<u8> {
     let width = models.iter().map(|entry| entry.name().chars().count()).max().unwrap_or(0);
     let lines =
         models.iter().map(|entry| format!("{:width$}  {}\n", entry.name(), description(entry)));
-    crate::console::print(&lines.collect::<String>())?;
+    crate::terminal::print(&lines.collect::<String>())?;
     Ok(0)
 }
 

@@ -13,11 +13,11 @@ use tempfile::TempDir;
 use crate::cli::model::models::description;
 use crate::cli::model::source::{self, ModelSource};
 use crate::cli::which_run::existing_directory;
-use crate::config::language::look;
+use crate::config::look::look;
 use crate::daemon::report::classes::ClassReport;
+use crate::launch::earlier_model::named;
+use crate::launch::export::export_folder;
 use crate::member::directory::home;
-use crate::member::earlier_model::named;
-use crate::member::export::export_folder;
 use crate::storage::exported::{Exported, Prediction};
 use crate::storage::log::LOG_NAME;
 use crate::storage::models;
@@ -42,7 +42,7 @@ pub(crate) fn run(args: &PredictArgs) -> Result<u8> {
         #[cfg(feature = "language")]
         return texts::run(&path, args);
         #[cfg(not(feature = "language"))]
-        bail!(crate::config::language::ABSENT);
+        bail!(crate::config::hub::ABSENT);
     }
     let model = Exported::read(&path).context("--model")?;
     // Standard input can be read only once.
@@ -93,7 +93,7 @@ pub(crate) fn run(args: &PredictArgs) -> Result<u8> {
             Prediction::Number(_) => 0,
         });
         if let Some(report) = ClassReport::compare(&model.classes, classes, &labels) {
-            crate::console::write_stderr(&report.to_text());
+            crate::console::tell(&report.to_text());
         }
     }
     Ok(0)

@@ -6,10 +6,10 @@ use anyhow::Result;
 use rumormill::model::params::State;
 
 use crate::cli::which_run::existing_directory;
-use crate::config::prepared::Prepared;
 use crate::config::run_file::RunFile;
 use crate::member::replay::{Replayed, run_file};
 use crate::member::rows;
+use crate::prepare::prepared::Prepared;
 use crate::storage::checkpoint::{self, Checkpoint, CheckpointId};
 use crate::storage::file::newest;
 

@@ -9,11 +9,11 @@ use rumormill::protocol::Entry;
 use serde_json::json;
 
 use crate::cli::which_run::existing_directory;
-use crate::console::report;
 use crate::member::replay::Replayed;
 use crate::storage::checkpoint::{self, Checkpoint, path_in};
 use crate::storage::file::newest;
 use crate::storage::log;
+use crate::terminal::report;
 
 /// Replay a ledger from the base model. Checks every signature, every height, the digest chain and the checkpoint, and
 /// names the first wrong entry

@@ -11,6 +11,7 @@ use crate::config::run_file::RunFile;
 use crate::member::directory::directory_or_default;
 use crate::member::tickets::{command, lifetime, secret, terms};
 use crate::storage::file::newest;
+use crate::storage::identity::Identity;
 use crate::storage::run_key;
 
 /// Print a `rumormill join` command for new members. Start your node first. With the run's key, new members get a
@@ -53,7 +54,7 @@ pub(crate) fn run(args: &InviteArgs) -> Result<u8> {
     }
     let terms = terms(args.uses, args.expires, file.run.ruleset())?;
     let secret = keys.map(|keys| secret(&run, &keys, terms, &directory)).transpose()?;
-    crate::console::print(&command(&run, &addresses, secret)?)?;
+    crate::terminal::print(&command(&run, &addresses, secret)?)?;
     Ok(0)
 }
 
@@ -62,6 +63,12 @@ fn addresses_in(directory: &Path) -> Result<Vec<Multiaddr>> {
     let path = directory.join("addresses");
     let text = std::fs::read_to_string(&path).unwrap_or_default();
     let addresses: Vec<Multiaddr> = text.lines().filter_map(|line| line.parse().ok()).collect();
+    if addresses.is_empty() && Identity::exists(directory) {
+        bail!(
+            "the node of {} has no address yet; if it is still loading its model and data, invite when it listens, and otherwise start it",
+            directory.display()
+        );
+    }
     if addresses.is_empty() {
         bail!(
             "{} is missing: start your node first, so that the ticket can say where it is; then invite",

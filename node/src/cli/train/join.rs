@@ -105,7 +105,7 @@ fn list() -> Result<u8> {
             if is_here(&run) { ", joined before" } else { "" }
         );
     }
-    crate::console::print(&text)?;
+    crate::terminal::print(&text)?;
     Ok(0)
 }
 

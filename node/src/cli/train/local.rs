@@ -5,12 +5,12 @@ use rumormill::run::manifest::MethodKind;
 use rumormill_topology::Topology;
 
 use crate::cli::supervised;
-use crate::config::roles::Attack;
 use crate::console::{refuse_if, usage};
+use crate::description::roles::Attack;
 use crate::jobs::local::args::{LocalArgs, topology};
 use crate::jobs::local::{Local, links, own_rows};
+use crate::launch::earlier_model::with_earlier_model;
 use crate::member::directory::check_new_folder;
-use crate::member::earlier_model::with_earlier_model;
 use crate::storage::file::folder_of;
 
 /// Runs the command. The exit code is 0 when all honest nodes agree, 6 if their training has failed, 5 if the run was stopped, and 3

@@ -5,12 +5,12 @@ use std::path::{Path, PathBuf};
 use anyhow::Result;
 
 use crate::cli::supervised;
-use crate::config::given::Given;
 use crate::config::inputs::Inputs;
 use crate::config::run_file::RunFile;
+use crate::config::settings::Given;
 use crate::jobs::node::Node;
+use crate::launch::options::Options;
 use crate::member::directory::check_new_folder;
-use crate::member::options::Options;
 use crate::member::plan::Launch;
 
 /// Start a node. It finds other nodes, trains with them, and ends when the run is certified. Flags replace
@@ -41,7 +41,7 @@ pub(crate) fn run(args: &NodeArgs) -> Result<u8> {
     check_new_folder(options.export.as_deref())?;
     let mut plan = match followed {
         Some(followed) => followed,
-        None => Launch::new(RunFile::read(run)?, Some(run.clone()), options)?,
+        None => Launch::new(RunFile::read(run)?, Some(run.clone()), options.data_dir.as_deref())?,
     };
     inputs.put_into(&mut plan.file.node.inputs);
     supervised::run(Node::new(plan, inputs, options)?, options.timeout, false)

@@ -7,8 +7,8 @@ use crate::cli::supervised;
 use crate::console::refuse_if;
 use crate::jobs::share::args::ShareArgs;
 use crate::jobs::share::{Share, public_relays};
+use crate::launch::options::Options;
 use crate::member::directory::check_new_folder;
-use crate::member::options::Options;
 
 /// Runs the command.
 pub(crate) fn run(args: &ShareArgs) -> Result<u8> {

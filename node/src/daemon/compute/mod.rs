@@ -14,9 +14,9 @@ use rumormill::subspace::projected_gradient::Gradient;
 use tokio::sync::{mpsc, oneshot};
 use tokio::task::JoinSet;
 
-use crate::config::task::TrainingTask;
 use crate::daemon::compute::trainer::{Keep, Measured, ModelReport, Trainer};
 use crate::daemon::error::DaemonError;
+use crate::prepare::task::TrainingTask;
 use crate::script::Session;
 use crate::script::message::Said;
 use rumormill::learner::script::ScriptEvent;

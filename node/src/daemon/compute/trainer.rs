@@ -21,12 +21,12 @@ use rumormill::subspace::learning_rate::Distance;
 use tokio::sync::{mpsc, oneshot};
 use tracing::{info, warn};
 
-use crate::config::prepared::EVALUATION_SHARE;
-use crate::config::task::{LearnerKind, TrainingTask};
 use crate::daemon::compute::evaluation::FinalEvaluation;
 use crate::daemon::compute::queue::{Inbox, Queue, queue};
 use crate::daemon::compute::script::{Link, TimedLearner};
-use crate::loss::is_run_of_a_loss;
+use crate::prepare::loss::is_run_of_a_loss;
+use crate::prepare::prepared::EVALUATION_SHARE;
+use crate::prepare::task::{LearnerKind, TrainingTask};
 
 /// Maximum number of waiting results. One measurement is under way at a time.
 const RESULTS_MAX: usize = 4;

@@ -24,11 +24,11 @@ use rumormill::spsa::rating::job::{Objections, RatingJob};
 use rumormill::subspace::job::{Assignment, SimulatedMember};
 use tracing::warn;
 
-use crate::config::fault::{Lab, fits};
 use crate::daemon::compute::Compute;
 use crate::daemon::compute::trainer::Measurement;
 use crate::daemon::fault::socket_attack::SocketAttack;
 use crate::daemon::peers::{Peering, Peers};
+use crate::prepare::lab::{Lab, fits};
 
 /// How long a slow reader lets its neighbors wait for the next frame.
 const SLOW_READ: Duration = Duration::from_secs(1);
@@ -76,8 +76,17 @@ impl Faults {
                 "this run does not allow injected faults: its manifest says lab = false".into()
             );
         }
-        let before = std::mem::replace(&mut self.fault, fault);
-        self.misbehave(protocol, compute, peers).inspect_err(|_| self.fault = before)
+        let before = (std::mem::replace(&mut self.fault, fault), self.lab.clone());
+        if let Some(lab) = &mut self.lab {
+            lab.own_attack = None;
+        }
+        self.misbehave(protocol, compute, peers).inspect_err(|_| (self.fault, self.lab) = before)
+    }
+
+    /// Fails if a user's attack has failed.
+    pub(crate) fn works(&self) -> Result<(), String> {
+        let function = self.lab.as_ref().and_then(|lab| lab.function.as_ref());
+        function.and_then(|function| function.failure()).map_or(Ok(()), Err)
     }
 
     /// Whether the node reads from the network now.
@@ -146,10 +155,14 @@ impl Faults {
         compute
             .trainer
             .measure_with(value_attack.map(|attack| Box::new(attack) as Box<dyn Measurement>));
+        let what = match (&lab.own_attack, &lab.function) {
+            (Some(_), Some(function)) => function.name.clone(),
+            _ => fault.to_string(),
+        };
         self.saboteur = saboteur;
         self.besiege(protocol, peers);
         if self.logged.replace(fault) != Some(fault) {
-            warn!("{} misbehaves on request: {fault}", self.name);
+            warn!("{} misbehaves on request: {what}", self.name);
         }
         Ok(())
     }

@@ -7,13 +7,14 @@ use std::time::{Duration, Instant};
 use anyhow::Result;
 use libp2p::{Multiaddr, PeerId};
 use rumormill::base::id::NodeId;
+use rumormill::consensus::roster::FOUNDERS_MAX;
 
 use crate::net::{peer_of, with_peer};
 use crate::storage::file::write_atomically;
 use crate::storage::identity;
 
-/// Maximum number of nodes.
-const PEERS_MAX: usize = 32;
+/// Maximum number of nodes. One node may have to tell all founders of a graph where their neighbors are.
+const PEERS_MAX: usize = FOUNDERS_MAX;
 
 /// Maximum number of addresses of a node.
 const ADDRESSES_MAX: usize = 8;

@@ -6,6 +6,7 @@ pub(super) mod budget;
 pub(crate) mod door;
 pub(crate) mod features;
 pub(crate) mod friends;
+pub(crate) mod graph;
 pub(crate) mod names;
 pub(crate) mod other_runs;
 mod postponed;

@@ -13,6 +13,7 @@ use rumormill::base::id::NodeId;
 use rumormill::base::keys::{Keys, Scheme};
 use rumormill::protocol::Protocol;
 use rumormill::protocol::message::{Request, Response};
+use rumormill::run::manifest::Graph;
 use rumormill::run::name::SignedName;
 use unicode_normalization::UnicodeNormalization;
 use unicode_normalization::char::is_combining_mark;
@@ -20,6 +21,7 @@ use unicode_security::general_security_profile::IdentifierType;
 use unicode_security::{GeneralSecurityProfile, skeleton};
 
 use crate::daemon::sync::DiskResult;
+use crate::description::roles::graph_label;
 use crate::net::{Network, RequestId};
 use crate::storage::disk::Disk;
 use crate::storage::identity::short_name;
@@ -89,6 +91,8 @@ pub(crate) struct Names {
     known: BTreeMap<NodeId, (SignedName, String)>,
     /// The names in the graph of `local`. All its nodes have them, so they do not travel.
     of_graph: BTreeMap<NodeId, String>,
+    /// The graph of the run, in which each key stands for a name.
+    graph: Option<Graph>,
     /// The versions that each neighbor has got from this node.
     told: BTreeMap<NodeId, BTreeMap<NodeId, u8>>,
     /// The request that is on its way to each neighbor, with its names.
@@ -124,9 +128,9 @@ impl Names {
         names
     }
 
-    /// These names, and those of the nodes of a graph.
-    pub(crate) fn with_graph(self, names: Vec<(NodeId, String)>) -> Names {
-        Names { of_graph: names.into_iter().collect(), ..self }
+    /// These names, and those of the nodes of `local` or of a run's `graph`.
+    pub(crate) fn with_graph(self, names: Vec<(NodeId, String)>, graph: Option<Graph>) -> Names {
+        Names { of_graph: names.into_iter().collect(), graph, ..self }
     }
 
     fn add(&mut self, name: SignedName) {
@@ -145,6 +149,9 @@ impl Names {
 
     /// A node's name, if it has one. If another one looks alike, it has the end of its peer id, too.
     pub(crate) fn of(&self, node: &NodeId) -> Option<String> {
+        if let Some(graph) = &self.graph {
+            return Some(graph_label(graph.name_of(node)));
+        }
         let Some((SignedName { name, .. }, looks)) = self.known.get(node) else {
             return self.of_graph.get(node).cloned();
         };

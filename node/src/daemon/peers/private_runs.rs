@@ -98,6 +98,7 @@ impl Peers {
         let name = peer.to_string();
         self.unreachable.retain(|(about, _)| !about.ends_with(&name));
         let Some(node) = self.neighbor(peer) else { return false };
+        self.connected.insert(node);
         // A refusal holds for one link. A node that was in another run may have moved on to this one.
         self.refused.remove(&node);
         self.show_ticket(protocol, network, peer);
@@ -181,18 +182,21 @@ impl Peers {
         is_awaited
     }
 
-    /// The addresses of members, as far as this node knows them.
-    pub(crate) fn member_addresses(&self, protocol: &Protocol) -> Response {
+    /// The addresses of members, as far as this node knows them. With a graph, they are those of the `asker`'s neighbors.
+    pub(crate) fn member_addresses(&self, protocol: &Protocol, asker: &NodeId) -> Response {
+        let is_meant = |node: &NodeId| match &protocol.manifest().graph {
+            Some(graph) => graph.share(asker, node).is_some() && self.admits(protocol, node),
+            None => protocol.state().roster().origin(node).is_some(),
+        };
         let known = self.book.iter().flat_map(|book| book.peers());
         let members = known.filter_map(|(peer, addresses)| {
-            let node =
-                node_of(*peer).filter(|node| protocol.state().roster().origin(node).is_some())?;
+            let node = node_of(*peer).filter(is_meant)?;
             Some((node, addresses.iter().take(ADDRESSES_MAX).map(Multiaddr::to_vec).collect()))
         });
         Response::Addresses(members.take(MEMBERS_MAX).collect())
     }
 
-    /// Asks the neighbors where other members are, while this node has fewer than `target` links.
+    /// Asks the neighbors where other members are, while this node has fewer than `target` links, or lacks one of its graph.
     pub(crate) fn ask_addresses(
         &mut self,
         protocol: &Protocol,
@@ -200,10 +204,16 @@ impl Peers {
         target: usize,
     ) {
         let others = protocol.state().roster().members().saturating_sub(1);
-        if protocol.manifest().is_private() && self.links.len() < target.min(others) {
-            for (node, peer) in &self.links {
-                self.door.asked.insert(*node, network.request(*peer, Request::Addresses.encode()));
+        let asked = match protocol.manifest().graph {
+            Some(_) if self.lacks_edges(protocol) => Vec::from_iter(self.connected.iter().copied()),
+            None if protocol.manifest().is_private() && self.links.len() < target.min(others) => {
+                self.links.keys().copied().collect()
             }
+            _ => Vec::new(),
+        };
+        for node in asked {
+            let Some(peer) = peer_of(node) else { continue };
+            self.door.asked.insert(node, network.request(peer, Request::Addresses.encode()));
         }
     }
 
@@ -232,7 +242,7 @@ impl Peers {
                 .take(ADDRESSES_MAX)
                 .filter_map(|bytes| Multiaddr::try_from(bytes).ok());
             if let Some(peer) = peer_of(node).filter(|_| is_wanted) {
-                self.on_discovered(network, peer, addresses.collect());
+                self.on_discovered(protocol, network, peer, addresses.collect());
             }
         }
         true

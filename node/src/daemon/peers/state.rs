@@ -14,6 +14,7 @@ use crate::daemon::peers::address_book::AddressBook;
 use crate::daemon::peers::budget::{self, Budget};
 use crate::daemon::peers::door::Door;
 use crate::daemon::peers::friends;
+use crate::daemon::peers::graph::has_edge;
 use crate::daemon::peers::postponed::Postponed;
 use crate::daemon::sync::DiskResult;
 use crate::net::{
@@ -35,6 +36,9 @@ const GONE: Duration = Duration::from_secs(10);
 /// Time after which the node looks for lost peers at their last addresses again.
 const SEEK_EVERY: Duration = Duration::from_secs(10);
 
+/// Time between two such looks while an edge of the run's graph has no link.
+const SEEK_EDGES_EVERY: Duration = Duration::from_secs(2);
+
 /// Time for which history that is on its way from one neighbor is not asked of another one.
 const HISTORY_WAIT: Duration = Duration::from_secs(60);
 
@@ -55,6 +59,8 @@ pub(crate) struct Peers {
     pub(crate) requests: BTreeMap<RequestId, Pending>,
     /// libp2p names of the connected neighbors.
     pub(crate) links: BTreeMap<NodeId, PeerId>,
+    /// The nodes with a connection. With a graph, not all of them have a link.
+    pub(crate) connected: BTreeSet<NodeId>,
     pub(crate) door: Door,
     pub(crate) friends: friends::Friends,
     /// Whether the run's creator has gone on with another project.
@@ -117,6 +123,7 @@ impl Peers {
             told_refused: BTreeSet::new(),
             requests: BTreeMap::new(),
             links: BTreeMap::new(),
+            connected: BTreeSet::new(),
             offences: BTreeMap::new(),
             budget: Budget::default(),
             postponed: Postponed::new(),
@@ -158,18 +165,26 @@ impl Peers {
         if Instant::now() < self.seek_at {
             return;
         }
-        self.seek_at = Instant::now() + SEEK_EVERY;
+        let lacks_edges = self.lacks_edges(protocol);
+        self.seek_at = Instant::now() + if lacks_edges { SEEK_EDGES_EVERY } else { SEEK_EVERY };
         self.ask_addresses(protocol, network, target);
         let Some(book) = &self.book else { return };
         for (peer, addresses) in book.peers() {
-            if self.sought.len() >= target {
-                break;
+            if self.sought.len() >= target && !is_along_edge(protocol, *peer) {
+                continue;
             }
             let is_free = !network.is_banned(*peer) && !network.is_connected(*peer);
             if is_free && self.sought.insert(*peer) {
                 network.want_again(*peer, addresses.clone());
             }
         }
+    }
+
+    /// Whether an edge of this node in the run's graph has no link.
+    pub(super) fn lacks_edges(&self, protocol: &Protocol) -> bool {
+        let Some(graph) = &protocol.manifest().graph else { return false };
+        let is_linked = |place| self.links.keys().any(|node| graph.place_of(node) == place);
+        !graph.neighbors(graph.place_of(&protocol.id())).all(|(place, _)| is_linked(place))
     }
 
     /// Tells the user about a failure, unless that was said before.
@@ -203,7 +218,7 @@ impl Peers {
                 network.ban(peer, BAN);
             }
             NetworkEvent::Discovered { peer, addresses } => {
-                self.on_discovered(network, peer, addresses)
+                self.on_discovered(protocol, network, peer, addresses)
             }
             NetworkEvent::Identified { peer, addresses, agent, exchanges } => {
                 self.on_identified(protocol, network, peer, addresses, &agent, exchanges);
@@ -262,6 +277,7 @@ impl Peers {
             self.sought.remove(&peer);
         }
         let Some(node) = node_of(peer) else { return false };
+        self.connected.remove(&node);
         self.door.forget(&node);
         self.offences.remove(&node);
         self.postponed.forget(peer);
@@ -296,6 +312,7 @@ impl Peers {
 
     pub(crate) fn on_discovered(
         &mut self,
+        protocol: &Protocol,
         network: &mut Network,
         peer: PeerId,
         addresses: Vec<Multiaddr>,
@@ -306,7 +323,9 @@ impl Peers {
         if is_other || network.is_banned(peer) || self.sought.contains(&peer) {
             return;
         }
-        if self.sought.len() < target {
+        if self.sought.len() < target
+            || (self.sought.len() < OTHERS_MAX && is_along_edge(protocol, peer))
+        {
             debug!(%peer, "found a peer");
             self.sought.insert(peer);
             network.want(peer, addresses);
@@ -457,6 +476,10 @@ impl Peers {
     pub(crate) fn seeks_more(&self) -> bool {
         matches!(self.neighbors, Peering::Found { target, .. } if self.links.len() < target)
     }
+}
+
+fn is_along_edge(protocol: &Protocol, peer: PeerId) -> bool {
+    node_of(peer).is_some_and(|node| has_edge(protocol, &node))
 }
 
 /// The neighbors of a node.

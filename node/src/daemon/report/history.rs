@@ -125,6 +125,7 @@ impl History {
     }
 
     /// Draws the metrics history into `curve.svg`, in the folder of its file.
+    #[cfg(feature = "cli")]
     pub(crate) fn draw(&self, protocol: &Protocol) {
         if self.points.len() < 2 {
             return;

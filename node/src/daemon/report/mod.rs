@@ -3,6 +3,7 @@
 pub mod api;
 pub mod classes;
 pub mod control;
+#[cfg(feature = "cli")]
 pub(crate) mod curve;
 pub mod defense;
 mod events;
@@ -13,7 +14,9 @@ pub(crate) mod inspector;
 mod lag;
 pub(crate) mod measure;
 pub mod members;
+#[cfg(feature = "cli")]
 pub mod metrics;
+#[cfg(feature = "cli")]
 pub mod page;
 pub mod point;
 pub mod reports;
@@ -24,6 +27,7 @@ pub mod status_report;
 pub mod steps;
 pub mod summary;
 pub(crate) mod tensorboard;
+#[cfg(feature = "cli")]
 pub(crate) mod terminal;
 pub mod treatment;
 mod uncounted;

@@ -45,6 +45,8 @@ pub struct ProgressUpdate {
     pub finished: Option<String>,
     /// How the node stands, once it runs.
     pub standing: Option<Standing>,
+    /// Whether the node has a vote in an unfinished run with other members, or may be about to get one. `None` until it runs.
+    pub is_needed: Option<bool>,
 }
 
 /// What only reports need: progress, speed, weights and the metrics history.
@@ -91,6 +93,18 @@ pub(crate) struct Reports {
     pub(super) addresses: Vec<Multiaddr>,
     /// Where scripts find them.
     pub(super) addresses_file: Option<PathBuf>,
+}
+
+fn is_needed(protocol: &Protocol) -> bool {
+    let state = protocol.state();
+    if !protocol.is_started() {
+        // It may have been named as a founder already.
+        return !protocol.has_run_key();
+    }
+    let has_vote = |me| state.voters().voting().contains(&me);
+    !protocol.is_finished()
+        && state.roster().members() > 1
+        && state.roster().origin(&protocol.id()).is_some_and(has_vote)
 }
 
 impl Reports {
@@ -163,8 +177,14 @@ impl Reports {
 
             finished: protocol.is_finished().then(|| protocol.digest().to_string()),
             standing: self.standing,
+            is_needed: Some(is_needed(protocol)),
         };
         self.progress.send_replace(progress);
+    }
+
+    /// Says at once whether the run needs this node. It may end before its next report.
+    pub(crate) fn publish_need(&self, protocol: &Protocol) {
+        self.progress.send_modify(|progress| progress.is_needed = Some(is_needed(protocol)));
     }
 
     /// Tells the user the best address of this node, whenever its reach changes.

@@ -19,6 +19,8 @@ pub struct StatusReport {
     pub view: RunView,
     /// Before the start: the number of founders that are present, and the number that is needed.
     pub gathering: Option<(usize, usize)>,
+    /// What the run's graph lacks: hosts for its start, or one that cuts it.
+    pub graph_gap: Option<String>,
     /// Nodes of other runs that it has met.
     pub other_runs: usize,
     /// Whether a node has asked for the run before its start.

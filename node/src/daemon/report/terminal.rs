@@ -189,6 +189,7 @@ mod tests {
             state: MemberState::Excluded,
             why: Some("from round 40 on, by audits".into()),
             fault: None,
+            place: None,
         };
         let view = RunView {
             model: "mlp:32".into(),

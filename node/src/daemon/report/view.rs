@@ -47,7 +47,7 @@ pub struct RunView {
     pub bytes_sent: u64,
     /// The members, in the order in which they joined.
     pub members: Vec<MemberView>,
-    /// Connections between members, by their positions.
+    /// Connections between members, by their positions. With a graph, they are all its edges.
     pub links: BTreeSet<(usize, usize)>,
     /// What the node waits for, if it waits.
     pub waits: Option<String>,
@@ -82,6 +82,9 @@ pub struct MemberView {
     /// The fault that was injected into it. Only its own process knows that.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub fault: Option<String>,
+    /// Its place among the nodes of the run's graph, if there is one.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub place: Option<usize>,
 }
 
 /// What a member does.

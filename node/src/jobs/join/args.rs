@@ -5,11 +5,11 @@ use clap::Args;
 
 use crate::config::address;
 use crate::config::inputs::Inputs;
-use crate::config::run_args::RunArgs;
 use crate::config::ticket::TicketLine;
-use crate::member::command_line::TICKET_VARIABLE;
+use crate::description::RunDescription;
+use crate::launch::command_line::TICKET_VARIABLE;
+use crate::launch::options::Options;
 use crate::member::destination::Destination;
-use crate::member::options::Options;
 use crate::member::project::HASH_DIGITS;
 
 /// Take part in a run: with the ticket that `rumormill share` or `invite` prints, or with a node's address. Without
@@ -28,7 +28,7 @@ pub(crate) struct JoinArgs {
     pub send_errors: bool,
     /// What this node reads, if it should not be what the other node says. The run's own settings are only compared.
     #[command(flatten)]
-    pub settings: RunArgs,
+    pub settings: RunDescription,
     #[command(flatten)]
     pub options: Options,
 }
@@ -45,7 +45,7 @@ fn hide_settings(arg: clap::Arg) -> clap::Arg {
     let has = |command: clap::Command| {
         command.get_arguments().any(|other| other.get_id() == arg.get_id())
     };
-    let is_setting = has(RunArgs::augment_args(clap::Command::new("")))
+    let is_setting = has(RunDescription::augment_args(clap::Command::new("")))
         && !has(Inputs::augment_args(clap::Command::new("")));
     if is_setting { arg.hide(true) } else { arg }
 }

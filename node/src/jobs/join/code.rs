@@ -10,13 +10,13 @@ use rumormill::protocol::stage::Stage;
 use super::args::JoinArgs;
 use super::stages::Stages;
 use crate::config::amount::Bytes;
-use crate::config::busy::busy;
-use crate::console::{confirm, usage};
+use crate::console::usage;
 use crate::daemon::runtime;
 use crate::member::destination::Destination;
 use crate::member::directory::{check_ticket, home};
 use crate::member::plan::Launch;
 use crate::member::project::{HASH_DIGITS, folder_in, shown};
+use crate::prepare::busy::busy;
 use crate::project::changes::Changes;
 use crate::project::listing::PIECE_LEN;
 use crate::project::packages::Packages;
@@ -25,6 +25,7 @@ use crate::script::Workplace;
 use crate::storage::file::{free_bytes, write_atomically};
 use crate::storage::identity::DirectoryLock;
 use crate::system::create_private_folder;
+use crate::terminal::confirm;
 
 /// The command that this friend runs, and where. `None` if the run has no project, or if the friend has a script of its own.
 pub(super) fn enter(

@@ -16,25 +16,25 @@ use rumormill::run::manifest::Manifest;
 use rumormill_supervisor::{DEADLINES, Step, duration};
 
 use super::args::JoinArgs;
-use crate::config::busy::busy;
 use crate::config::data_files::{self, DATA_LEN_MAX, SETTINGS_LEN_MAX};
 use crate::config::inputs::Inputs;
-use crate::config::language::look;
+use crate::config::look::look;
 use crate::config::node_settings::NodeSettings;
 use crate::config::run_file::RunFile;
-use crate::config::script::own_base;
 use crate::config::ticket::TicketLine;
 use crate::daemon::peers::address_book::AddressBook;
 use crate::daemon::runtime;
 use crate::daemon::sync::download::{keep_data, path_of};
 use crate::driver::{Remote, Superseded};
+use crate::launch::save::has_ended;
 use crate::member::destination::{Destination, TELLING_WAIT};
 use crate::member::next_run::follow;
 use crate::member::next_run::write_own_base;
 use crate::member::plan::Launch;
 use crate::member::rows::{COPY, Unfit, unfit};
-use crate::member::save::has_ended;
 use crate::member::visit::Visit;
+use crate::prepare::busy::busy;
+use crate::prepare::script::own_base;
 use crate::script::Session;
 use crate::storage::checkpoint::write_base;
 use crate::storage::file::write_atomically;
@@ -81,7 +81,7 @@ pub(super) fn fetch(
         Ok((run, base, data))
     })?;
     let file = RunFile { run: manifest, node: NodeSettings::default(), faults: None };
-    let mut plan = Launch { base, ..Launch::new(file, None, &args.options)? };
+    let mut plan = Launch { base, ..Launch::new(file, None, args.options.data_dir.as_deref())? };
     if let Err(error) = AddressBook::add_members(&plan.directory, members) {
         tracing::warn!("the other members' addresses were not saved: {error:#}");
     }

@@ -17,20 +17,20 @@ use rumormill::protocol::stage::Stage;
 use rumormill::run::manifest::Manifest;
 use rumormill_supervisor::{Aftermath, Found, Outcome, Step};
 
-use crate::config::run_args::RunArgs;
 use crate::config::run_file::RunFile;
 use crate::config::ticket::TicketLine;
 use crate::console::{Unreachable, message};
 use crate::daemon::runtime;
+use crate::description::RunDescription;
 use crate::driver::{Command, Preparation, Remote, ScriptCommand, Superseded};
 use crate::jobs::share::contradiction::contradiction;
-use crate::member::command_line::is_in_background;
+use crate::launch::command_line::is_in_background;
+use crate::launch::options::Options;
+use crate::launch::trainings::{Member, after_end, with_script};
 use crate::member::destination::{Destination, TELLING_WAIT};
 use crate::member::directory::directory_or_default;
-use crate::member::options::Options;
 use crate::member::plan::Launch;
 use crate::member::rows::Unfit;
-use crate::member::trainings::{Member, after_end, with_script};
 use crate::script::Session;
 use args::JoinArgs;
 use fetch::fetch;
@@ -79,7 +79,7 @@ impl Join {
         };
         remote.reach(Step::Reading);
         args.settings.inputs.put_into(&mut plan.file.node.inputs);
-        let mut settings = RunArgs { from: None, ..args.settings.clone() };
+        let mut settings = RunDescription { from: None, ..args.settings.clone() };
         if plan.file.run.tickets_of.is_some() {
             // The length of the run that this line was written for may have been another.
             (settings.rounds, settings.seconds) = (None, None);

@@ -9,7 +9,6 @@ use rumormill::protocol::stage::{Stage, StageReport};
 use rumormill_supervisor::Step;
 
 use super::args::JoinArgs;
-use crate::console::confirm;
 use crate::daemon::runtime;
 use crate::driver::Remote;
 use crate::member::destination::{Destination, TELLING_WAIT};
@@ -17,6 +16,7 @@ use crate::member::plan::Launch;
 use crate::script::tail::Tail;
 use crate::storage::file::{oldest, write_atomically};
 use crate::storage::identity::random_bytes;
+use crate::terminal::confirm;
 
 /// The file of a data directory that has the number by which the creator knows this friend's reports.
 const NUMBER_FILE: &str = "friend";

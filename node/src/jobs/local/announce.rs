@@ -7,9 +7,9 @@ use rumormill::subspace::projected_gradient::Gradient;
 
 use super::links;
 use super::plan::LocalPlan;
-use crate::config::head_cost::HeadCost;
-use crate::config::worth::{self, Links};
 use crate::console::{model_name, refuse_if, span};
+use crate::cost::head::HeadCost;
+use crate::cost::worth::{self, Links};
 
 /// Warns of faults that cut the graph or exceed the defense, and names the limit of a standstill.
 ///
@@ -59,7 +59,7 @@ pub(super) fn announce(plan: &LocalPlan) {
         let (nodes, parameters) = (topology.node_count(), prepared.task.base.layout().named_len());
         let workers = args.run.inputs.workers(nodes);
         say!("{parameters} parameters; nodes: {nodes}, each with {workers} calls at a time");
-        say!("{}", crate::config::method::statement(manifest));
+        say!("{}", crate::prepare::method::statement(manifest));
         announce_ingredients(plan);
         return manifest
             .cannot_compare(nodes)
@@ -97,7 +97,7 @@ pub(super) fn announce(plan: &LocalPlan) {
     let notes = prepared.notes();
     notes.iter().for_each(|note| say!("{note}"));
     let nodes = topology.node_count();
-    say!("{}", crate::config::method::statement(manifest));
+    say!("{}", crate::prepare::method::statement(manifest));
     announce_ingredients(plan);
     manifest.cannot_compare(nodes).iter().for_each(|problem| say!("warning: {problem}"));
     if manifest.validation_rows > 0 {

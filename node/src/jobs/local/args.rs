@@ -12,16 +12,17 @@ use rumormill::run::manifest::MethodKind;
 use rumormill::subspace::projected_gradient::Gradient;
 use rumormill_topology::Topology;
 use rumormill_topology::family::{Family, Parameters, generate};
-use rumormill_topology::rate::{RateScheme, exchanges_per_gradient, probabilities};
+use rumormill_topology::rate::RateScheme;
 
 use crate::config::gradient::GradientChoice;
 use crate::config::inputs::Inputs;
-use crate::config::prepared::{Prepared, cores};
-use crate::config::roles::Role;
-use crate::config::run_args::RunArgs;
 use crate::console::{refuse_if, usage};
-use crate::member::options::ShowArgs;
+use crate::description::graph::{EXCHANGES_PER_ROUND, Graph};
+use crate::description::roles::Role;
+use crate::description::{Faults, RunDescription};
+use crate::launch::options::ShowArgs;
 use crate::net::NetworkConfig;
+use crate::prepare::prepared::{Prepared, cores};
 use crate::storage::identity::{Identity, peer_of};
 
 /// Maximum number of nodes in one process. With more, a complete graph has more sockets than a process may open.
@@ -70,7 +71,7 @@ pub(crate) struct LocalArgs {
     #[arg(long, value_name = "RATE")]
     pub gradient_rate: Option<f64>,
     /// Exchanges that a node begins with all its neighbors together, in the time that it measures per round
-    #[arg(long, default_value_t = 2.0, conflicts_with = "edge_rate")]
+    #[arg(long, default_value_t = EXCHANGES_PER_ROUND, conflicts_with = "edge_rate")]
     pub exchanges_per_round: f64,
     /// Use QUIC instead of TCP
     #[arg(long)]
@@ -107,7 +108,7 @@ pub(crate) struct LocalArgs {
     pub is_interim: bool,
     /// What to train.
     #[command(flatten)]
-    pub run: RunArgs,
+    pub run: RunDescription,
     /// Settings of the vector algorithms.
     #[command(flatten)]
     pub vector: VectorArgs,
@@ -127,6 +128,19 @@ impl LocalArgs {
             !(has_time && self.exchanges_per_round > 0.0),
             "--timeout and --exchanges-per-round must be positive",
         )
+    }
+
+    /// A `run` of these flags, with its graph and its faults.
+    pub(super) fn description(
+        &self,
+        run: RunDescription,
+        topology: &Topology,
+    ) -> Result<RunDescription> {
+        let faults = match self.faulty.is_empty() {
+            true => Faults::Forbidden,
+            false => Faults::Cast(self.faulty.clone()),
+        };
+        Ok(RunDescription { graph: Some(Graph::new(topology.clone(), self.rates)?), faults, ..run })
     }
 
     /// The inputs of each node, if each has a file.
@@ -242,7 +256,7 @@ pub(crate) fn topology(args: &LocalArgs) -> Result<Topology> {
 pub(super) fn any_topology(args: &LocalArgs) -> Result<Topology> {
     let topology = match &args.topology {
         Some(path) => {
-            let topology = crate::config::topology::read(path, None)?;
+            let topology = crate::description::graph::read(path, None)?;
             let nodes = topology.node_count();
             if let Some(asked) = args.nodes.filter(|&asked| asked != nodes) {
                 return Err(usage(format!(
@@ -286,27 +300,11 @@ pub(crate) fn identity(seed: u64, index: usize) -> Identity {
     Identity::from_seed(blake3::derive_key("rumormill v1 local identity", &input))
 }
 
-/// The rate of every edge relative to an average edge, in the topology's order.
-pub(crate) fn edge_shares(args: &LocalArgs, topology: &Topology) -> Result<Vec<f64>> {
-    if topology.edge_count() == 0 {
-        return Ok(Vec::new());
-    }
-    let shares = probabilities(topology, args.rates).with_context(|| {
-        format!("--rates {} on a graph of {} nodes", args.rates, topology.node_count())
-    })?;
-    let as_they_are = args.rates == RateScheme::File && args.edge_rate.is_none();
-    let mean: f64 = topology.edges().iter().filter_map(|edge| edge.rate).sum::<f64>()
-        / topology.edge_count() as f64;
-    let scale = topology.edge_count() as f64 * if as_they_are { mean } else { 1.0 };
-    Ok(shares.into_iter().map(|share| share * scale).collect())
-}
-
-/// Exchanges that a node begins per round. With SPSA, they are at least as many as DADAO needs on this graph.
-pub(crate) fn exchanges_per_round(args: &LocalArgs, topology: &Topology, shares: &[f64]) -> f64 {
-    match args.run.is_spsa() {
-        true => args.exchanges_per_round.max(exchanges_per_gradient(topology, shares)),
-        false => args.exchanges_per_round,
-    }
+/// The rate of every edge relative to an average edge, in the topology's order. The file's rates stay as they are, unless
+/// `--edge-rate` scales them.
+pub(crate) fn edge_shares(args: &LocalArgs, graph: &Graph) -> Vec<f64> {
+    let scale = if args.edge_rate.is_none() { graph.file_rate() } else { None };
+    graph.shares.iter().map(|share| share * scale.unwrap_or(1.0)).collect()
 }
 
 /// Settings of a local node's protocol.
@@ -453,7 +451,7 @@ pub(crate) struct VectorArgs {
 /// The threads in which all nodes of a graph run.
 pub(crate) fn runtime(topology: &Topology) -> Result<tokio::runtime::Runtime> {
     let mut builder = tokio::runtime::Builder::new_multi_thread();
-    builder.worker_threads(crate::config::prepared::cores().min(topology.node_count()));
+    builder.worker_threads(crate::prepare::prepared::cores().min(topology.node_count()));
     builder.enable_all().build().context("cannot start the runtime")
 }
 

@@ -10,12 +10,12 @@ use rumormill::model::objective::Split;
 
 use super::args::LocalArgs;
 use crate::config::inputs::Inputs;
-use crate::config::own_rows::FoundersRows;
-use crate::config::prepared::Prepared;
-use crate::config::run_args::RunArgs;
 use crate::console::refuse_if;
 use crate::daemon::report::summary::NodeSummary;
-use crate::member::gain;
+use crate::description::FoundersRows;
+use crate::description::RunDescription;
+use crate::launch::gain;
+use crate::prepare::prepared::Prepared;
 
 /// Refuses files that are not one per node.
 pub(crate) fn check(args: &LocalArgs, nodes: usize) -> Result<()> {
@@ -45,7 +45,7 @@ pub(crate) fn check(args: &LocalArgs, nodes: usize) -> Result<()> {
 
 /// The settings with which the run is made, with the summaries of all files. The file with the most columns and rows stands for the
 /// creator, and the others add their columns. So the order of `--data` changes nothing. Only the label is named by the first one.
-pub(super) fn with_founders(args: &LocalArgs) -> Result<RunArgs> {
+pub(super) fn with_founders(args: &LocalArgs) -> Result<RunDescription> {
     if !args.run.has_own_files() {
         return Ok(args.run.clone());
     }
@@ -80,7 +80,7 @@ pub(super) fn with_founders(args: &LocalArgs) -> Result<RunArgs> {
     for inputs in files {
         rows.add_rows(&inputs.source(&args.run.spec()?))?;
     }
-    Ok(RunArgs { founders_rows: Some(rows), ..run })
+    Ok(RunDescription { founders_rows: Some(rows), ..run })
 }
 
 /// The run as each node has it. `first` is that of the first node.

@@ -18,18 +18,17 @@ use rumormill_topology::Topology;
 use rumormill_topology::structure::smallest_cut;
 
 use super::args::{
-    AlgorithmName, LocalArgs, any_topology, config, edge_shares, exchanges_per_round, gradients,
-    method, required, shares_of,
+    AlgorithmName, LocalArgs, any_topology, config, edge_shares, gradients, method, required,
+    shares_of,
 };
 use super::{links, own_rows};
 use crate::config::emulation::{Emulation, Impairment};
-use crate::config::fault::fits;
 use crate::config::gradient::GradientChoice;
 use crate::config::ingredients::ingredients;
-use crate::config::prepared::{Prepared, cores, round_s};
-use crate::config::roles::{Attack, Liars, cast, label};
-use crate::config::run_args::RunArgs;
 use crate::console::usage;
+use crate::description::RunDescription;
+use crate::description::roles::{Attack, Liars, cast, label};
+use crate::prepare::prepared::{Prepared, cores, round_s};
 use crate::script::Session;
 use crate::verdict::tolerance::{Tolerance, can_stall};
 
@@ -90,21 +89,19 @@ impl LocalPlan {
         founders: Founders,
     ) -> Result<LocalPlan> {
         let nodes = topology.node_count();
-        let mut settings = RunArgs { method: method(args)?, ..own_rows::with_founders(args)? };
+        let mut settings =
+            RunDescription { method: method(args)?, ..own_rows::with_founders(args)? };
         if args.algorithm == AlgorithmName::Justonebyte {
             settings.staleness = Some(1);
         }
-        let lies = args.faulty.iter().any(|role| role.attack.fault().kind.is_value());
-        if lies && nodes >= 4 && !settings.is_spsa() {
-            settings = settings.defended();
-        }
+        let settings = args.description(settings, topology)?;
         let processes = if args.processes { nodes } else { 0 };
         let mut prepared = settings.prepare(founders, nodes, processes, required(args))?;
         if settings.inputs.data != args.run.inputs.data {
             prepared = prepared.for_rows(&args.run.inputs)?;
         }
         prepared.task.threads = (cores() / nodes).max(1);
-        LocalPlan::with_roles(args.clone(), topology, prepared)
+        LocalPlan::with_roles(args.clone(), settings, prepared)
     }
 
     /// A plan for the present training of these scripts. It begins with the first one's weights.
@@ -114,7 +111,7 @@ impl LocalPlan {
         founders: Founders,
         sessions: &[Arc<Session>],
     ) -> Result<LocalPlan> {
-        let mut run = args.run.with_session(sessions);
+        let mut run = args.description(args.run.with_session(sessions), topology)?;
         run.no_overlap |= args.is_lockstep();
         let mut prepared = run.prepare(founders, sessions.len(), 0, GradientChoice::Auto)?;
         // These links are known to be fast. In a short script, large groups in the first rounds
@@ -122,24 +119,23 @@ impl LocalPlan {
         if let Some(sparse) = &mut prepared.manifest.sparse {
             sparse.fit.first_group_log2 = 0;
         }
-        let plan = LocalPlan::with_roles(LocalArgs { run, ..args.clone() }, topology, prepared)?;
+        let plan =
+            LocalPlan::with_roles(LocalArgs { run: run.clone(), ..args.clone() }, run, prepared)?;
         Ok(LocalPlan { sessions: sessions.to_vec(), ..plan })
     }
 
     fn with_roles(
         mut args: LocalArgs,
-        topology: &Topology,
-        mut prepared: Prepared,
+        run: RunDescription,
+        prepared: Prepared,
     ) -> Result<LocalPlan> {
-        for role in &args.faulty {
-            fits(role.attack.fault(), &prepared.manifest).map_err(usage)?;
-        }
-        let liars = cast(&args.faulty, topology).map_err(usage)?;
-        prepared.manifest.lab = !args.faulty.is_empty();
-        let gradients = gradients(&args, &prepared, topology.node_count())?;
-        let shares = edge_shares(&args, topology)?;
-        args.exchanges_per_round = exchanges_per_round(&args, topology, &shares);
-        let topology = topology.clone();
+        let graph = run.graph.context("a run on one machine has a graph")?;
+        let liars = cast(run.faults.roles(), &graph.topology).map_err(usage)?;
+        let gradients = gradients(&args, &prepared, graph.topology.node_count())?;
+        let shares = edge_shares(&args, &graph);
+        args.exchanges_per_round =
+            graph.exchanges_per_round(args.exchanges_per_round, args.run.is_spsa());
+        let topology = graph.topology;
         Ok(LocalPlan {
             args,
             topology,

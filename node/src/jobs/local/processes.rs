@@ -12,8 +12,8 @@ use crate::config::run_file::RunFile;
 use crate::daemon::report::summary::NodeSummary;
 use crate::driver::Remote;
 use crate::jobs::local::args::{config, identity, shares_of};
-use crate::member::running::run_together;
-use crate::member::save::kept_folder;
+use crate::launch::running::run_together;
+use crate::launch::save::kept_folder;
 use crate::storage::checkpoint::write_base;
 use crate::storage::identity::Identity;
 

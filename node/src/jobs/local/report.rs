@@ -12,7 +12,7 @@ use crate::daemon::report::members::Contribution;
 use crate::daemon::report::summary::{NodeSummary, Passes, RunLength, SparsePace};
 use crate::jobs::local::args::LocalArgs;
 use crate::jobs::local::verdict::Verdict;
-use crate::member::save::report_failure;
+use crate::launch::save::report_failure;
 
 /// Smallest, mean and largest of a quantity over the honest nodes.
 #[derive(Clone, Copy, Debug, Default, Serialize)]

@@ -9,14 +9,14 @@ use serde_json::json;
 
 use super::plan::LocalPlan;
 use super::report::Summary;
-use crate::config::prepared::Prepared;
-use crate::config::roles::spelled;
 use crate::config::run_file::RunFile;
 use crate::daemon::report::measure::Measure;
 use crate::daemon::report::point::Point;
 use crate::daemon::report::summary::NodeSummary;
+use crate::description::roles::spelled;
 use crate::jobs::local::args::LocalArgs;
-use crate::member::save::Keeper;
+use crate::launch::save::Keeper;
+use crate::prepare::prepared::Prepared;
 use crate::storage::file::write_atomically;
 use crate::storage::models::{EXPERIMENT, RunFolder};
 use crate::verdict::figures::{self, Series};

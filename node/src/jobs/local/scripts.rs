@@ -18,11 +18,11 @@ use super::results::{Results, write_files};
 use super::tasks::tasks;
 use super::verdict::Verdict;
 use crate::config::gradient::GradientChoice;
-use crate::config::method::statement;
 use crate::daemon::report::measure::Measure;
 use crate::daemon::report::summary::NodeSummary;
 use crate::driver::Remote;
 use crate::net::IdleNetwork;
+use crate::prepare::method::statement;
 use crate::script::Session;
 use crate::storage::identity::Identity;
 
@@ -127,12 +127,12 @@ pub(super) fn run(
         (Measure::TrainingLoss, Some(manifest.method), None);
     summary.verdict = Verdict::of(&plan, &summary.per_node, None);
     if args.json {
-        crate::console::print(&(serde_json::to_string(&summary)? + "\n"))?;
+        crate::terminal::print(&(serde_json::to_string(&summary)? + "\n"))?;
     }
     // Stdout is the script's.
-    crate::console::write_stderr(&summary.to_text());
+    crate::console::tell(&summary.to_text());
     if let Some(verdict) = &summary.verdict {
-        crate::console::write_stderr(&format!("\n{verdict}"));
+        crate::console::tell(&format!("\n{verdict}"));
     }
     write_files(&plan, &summary, results.path())?;
     Ok(summary.exit_code())

@@ -87,15 +87,15 @@ pub(super) fn run_plan(mut plan: LocalPlan, remote: &Remote) -> Result<u8> {
     summary.loss.before = Some(before.loss);
     summary.verdict = Verdict::of(&plan, &summary.per_node, baseline);
     if args.is_interim {
-        crate::console::write_stderr(&summary.to_text());
+        crate::console::tell(&summary.to_text());
     } else if args.json {
-        crate::console::print(&(serde_json::to_string(&summary)? + "\n"))?;
+        crate::terminal::print(&(serde_json::to_string(&summary)? + "\n"))?;
         // The Python package reads stdout, and shows its user the rest.
         if args.run.inputs.program.is_some() || args.run.inputs.is_from_python() {
-            crate::console::write_stderr(&summary.to_text());
+            crate::console::tell(&summary.to_text());
         }
     } else {
-        crate::console::print(&summary.to_text())?;
+        crate::terminal::print(&summary.to_text())?;
         if let Some(peak) = crate::system::memory::peak().filter(|_| !args.processes) {
             say!("at most {} MB of memory were used", peak / 1_000_000);
         }
@@ -119,7 +119,7 @@ pub(super) fn run_plan(mut plan: LocalPlan, remote: &Remote) -> Result<u8> {
         && !args.json
         && !args.is_interim
     {
-        crate::console::print(&format!("\n{verdict}"))?;
+        crate::terminal::print(&format!("\n{verdict}"))?;
     }
     written.and(Ok(code))
 }

@@ -14,10 +14,11 @@ use rumormill_topology::Topology;
 use super::args::LocalArgs;
 use super::plan::LocalPlan;
 use super::single_run::{new_plan, run_plan};
-use crate::config::language::{Stages, folder_bytes, is_head_on_new_decoder};
 use crate::console::{refuse_if, span};
+use crate::description::language::Stages;
 use crate::driver::Remote;
 use crate::member::directory::home;
+use crate::prepare::language::{folder_bytes, is_head_on_new_decoder};
 
 /// The head gets time for this many forward passes over up to [`HEAD_ROWS`] training rows and all
 /// held-out ones, and [`HEAD_ROUNDS_S`] for its start and its rounds.

@@ -14,10 +14,8 @@ use super::links;
 use super::plan::LocalPlan;
 use super::results::Results;
 use crate::config::amount::Bytes;
-use crate::config::cost::Limits;
-use crate::config::fault::{Lab, sends_too_much};
-use crate::config::prepared::{Prepared, round_s};
 use crate::console::span;
+use crate::cost::limits::Limits;
 use crate::daemon::Daemon;
 use crate::daemon::compute::{FinalModel, OnModel};
 use crate::daemon::peers::Peering;
@@ -30,9 +28,11 @@ use crate::daemon::setup::{
 };
 use crate::driver::Remote;
 use crate::jobs::local::args::{identity, network};
-use crate::member::running::{AbortOnDrop, join_all, run_nodes};
+use crate::launch::running::{AbortOnDrop, join_all, run_nodes};
 use crate::net::IdleNetwork;
 use crate::net::{allow_oversized, network_limits};
+use crate::prepare::lab::{Lab, sends_too_much};
+use crate::prepare::prepared::{Prepared, round_s};
 use crate::script::Session;
 
 /// The nodes of a plan, which listen and know their neighbors.

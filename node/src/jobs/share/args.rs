@@ -5,9 +5,9 @@ use std::time::Duration;
 
 use rumormill::run::manifest::Admission;
 
-use crate::config::run_args::RunArgs;
+use crate::description::RunDescription;
 use crate::jobs::init::admission;
-use crate::member::options::Options;
+use crate::launch::options::Options;
 use crate::member::tickets::lifetime;
 
 /// Train with friends: make a run if there is none, start a node, and print the line with which the others join.
@@ -43,6 +43,9 @@ pub(crate) struct ShareArgs {
     /// peer id. The data directory keeps the choice; =false takes it back
     #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true", hide_possible_values = true, conflicts_with = "only_peers")]
     pub public_relays: Option<bool>,
+    /// Allow faults to be injected into the nodes of a new run
+    #[arg(long)]
+    pub lab: bool,
     /// Begin a new run from the last model of this one. The friends' tickets still count
     #[arg(long)]
     pub train_on: bool,
@@ -51,7 +54,7 @@ pub(crate) struct ShareArgs {
     pub no_stay: bool,
     /// What to train in a new run.
     #[command(flatten)]
-    pub settings: RunArgs,
+    pub settings: RunDescription,
     /// How this node behaves.
     #[command(flatten)]
     pub options: Options,

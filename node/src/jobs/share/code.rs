@@ -8,15 +8,16 @@ use rumormill::data::listed;
 
 use super::args::ShareArgs;
 use super::command::for_friends;
-use crate::config::busy::busy;
-use crate::console::{confirm, refuse_if};
+use crate::console::refuse_if;
 use crate::member::project::{projects, shown};
+use crate::prepare::busy::busy;
 use crate::project::Project;
 use crate::project::choice::{Choice, Why};
 use crate::project::environment::python_of;
 use crate::project::listing::{LACKING_MAX, Listing};
 use crate::project::packages::Packages;
 use crate::system::git::Known;
+use crate::terminal::confirm;
 
 /// The files that a run writes beside its own, by their suffixes.
 const OF_THE_RUN: [&str; 3] = ["key", "start", "base.safetensors"];

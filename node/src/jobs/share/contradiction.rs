@@ -3,7 +3,6 @@
 use std::path::Path;
 
 use anyhow::{Context, Result};
-use clap::Parser;
 use rumormill::aggregation::Rule;
 use rumormill::model::objective::ModelSpec;
 use rumormill::model::objective::language::{Head, LanguageSpec};
@@ -12,32 +11,26 @@ use rumormill::run::manifest::Manifest;
 use rumormill::sparse::settings::ENDLESS_STEPS;
 use rumormill::subspace::learning_rate::LocalStepsChoice;
 
-use crate::config::prepared::Prepared;
-use crate::config::run_args::{RunArgs, TaskName};
 use crate::config::run_file::RunFile;
 use crate::console::model_name;
-use crate::member::earlier_model::with_earlier_model;
+use crate::description::{RunDescription, TaskName};
+use crate::launch::earlier_model::with_earlier_model;
+use crate::prepare::prepared::Prepared;
 use crate::storage::exported::Exported;
 use crate::storage::{warm, weights};
-
-/// The settings of a new run, as they are without any flag.
-#[derive(Parser)]
-struct Defaults {
-    #[command(flatten)]
-    settings: RunArgs,
-}
 
 /// A flag, its value, and what the run has instead.
 type Difference = (String, String, String);
 
 /// The first flag that wants another run than the file at `path` has.
 pub(crate) fn contradiction(
-    args: &RunArgs,
+    args: &RunDescription,
     members: Option<u16>,
     file: &RunFile,
     path: &Path,
 ) -> Result<Option<String>> {
-    let (args, defaults) = (with_earlier_model(args), Defaults::parse_from(["rumormill"]).settings);
+    let args = with_earlier_model(args);
+    let defaults = RunDescription::default();
     // A member may name other own rows at each start.
     let found = in_inputs(&args, file)?
         .filter(|_| file.run.schema.is_none())
@@ -54,7 +47,7 @@ fn differs(flag: &str, asked: Option<impl ToString>, has: impl ToString) -> Opti
         .filter(|(_, asked, has)| asked != has)
 }
 
-fn in_inputs(args: &RunArgs, file: &RunFile) -> Result<Option<Difference>> {
+fn in_inputs(args: &RunDescription, file: &RunFile) -> Result<Option<Difference>> {
     let mut asked = file.node.inputs.clone();
     args.inputs.put_into(&mut asked);
     let [has, asked] =
@@ -69,7 +62,11 @@ fn in_inputs(args: &RunArgs, file: &RunFile) -> Result<Option<Difference>> {
     }))
 }
 
-fn in_model(args: &RunArgs, defaults: &RunArgs, file: &RunFile) -> Result<Option<Difference>> {
+fn in_model(
+    args: &RunDescription,
+    defaults: &RunDescription,
+    file: &RunFile,
+) -> Result<Option<Difference>> {
     let has: ModelSpec = file.run.model.parse()?;
     if args.model.is_some() {
         return Ok(differs("model", Some(args.spec()?), has));
@@ -102,7 +99,7 @@ fn in_model(args: &RunArgs, defaults: &RunArgs, file: &RunFile) -> Result<Option
     })
 }
 
-fn in_base(args: &RunArgs, file: &RunFile) -> Result<Option<Difference>> {
+fn in_base(args: &RunDescription, file: &RunFile) -> Result<Option<Difference>> {
     let Some(path) = args.from.as_ref().filter(|_| !file.run.is_black_box()) else {
         return Ok(None);
     };
@@ -122,7 +119,11 @@ fn in_base(args: &RunArgs, file: &RunFile) -> Result<Option<Difference>> {
     Ok(differs("from", (!is_same).then(|| path.display()), "another base model"))
 }
 
-fn in_manifest(args: &RunArgs, defaults: &RunArgs, run: &Manifest) -> Option<Difference> {
+fn in_manifest(
+    args: &RunDescription,
+    defaults: &RunDescription,
+    run: &Manifest,
+) -> Option<Difference> {
     let steps = u64::from(run.local_steps());
     let step = run.first_learning_rate();
     // Preparations may have used most of the time. Older programs turned it into rounds.

@@ -13,8 +13,8 @@ use super::args::ShareArgs;
 use super::reach::{STRANGERS_LEARN, is_for_all};
 use crate::config::ticket::TicketSecret;
 use crate::daemon::report::api::Handle;
+use crate::launch::node::OnStarted;
 use crate::member::directory::{kept_public_relays, kept_relays, public_starts};
-use crate::member::launch::OnStarted;
 use crate::member::project::HASH_DIGITS;
 use crate::member::tickets::{command, secret, terms};
 use crate::net::{Reach, has_public_relays, reach};
@@ -101,7 +101,7 @@ async fn tell(mut handle: Handle, invitation: Invitation) -> Result<()> {
     let addresses = handle.progress.borrow().addresses.clone();
     let line = command(&run, &addresses, secret)?;
     say!("\nSend this line to your friends:\n");
-    crate::console::print(&line)?;
+    crate::terminal::print(&line)?;
     addition.iter().for_each(|addition| say!("\n{addition}"));
     say!("\n{}\n", where_it_works(&addresses, has_relay));
     if let Some(status_report) = handle.status_report().await {

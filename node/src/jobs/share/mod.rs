@@ -22,21 +22,21 @@ use rumormill_supervisor::{Aftermath, Found, Outcome};
 
 use crate::config::gradient::GradientChoice;
 use crate::config::node_settings::Participation;
-use crate::config::own_rows::FoundersRows;
-use crate::config::run_args::RunArgs;
 use crate::config::run_file::RunFile;
 use crate::console::refuse_if;
 use crate::daemon::runtime;
+use crate::description::FoundersRows;
+use crate::description::RunDescription;
 use crate::driver::{Command, Preparation, Remote, ScriptCommand};
-use crate::jobs::init::{InitArgs, admitted, check_out, create};
+use crate::jobs::init::{InitArgs, check_out, create};
 use crate::jobs::share::contradiction::contradiction;
 use crate::jobs::share::gather::Gathering;
 use crate::jobs::share::invitation::{Invitation, exposure};
+use crate::launch::earlier_model::with_earlier_model;
+use crate::launch::options::Options;
+use crate::launch::trainings::{Member, after_end, with_script};
 use crate::member::directory::directory_or_default;
-use crate::member::earlier_model::with_earlier_model;
-use crate::member::options::Options;
 use crate::member::plan::Launch;
-use crate::member::trainings::{Member, after_end, with_script};
 use crate::script::Session;
 use crate::storage::identity::Identity;
 use crate::storage::run_key;
@@ -122,7 +122,7 @@ impl Command for Share {
 
 /// The node of an existing run file, in the last run that has gone on from it.
 fn newest(args: &ShareArgs) -> Result<Launch> {
-    Launch::new(RunFile::read(&args.run)?, Some(args.run.clone()), &args.options)
+    Launch::new(RunFile::read(&args.run)?, Some(args.run.clone()), args.options.data_dir.as_deref())
 }
 
 /// The creator's member. `code` is the hash of a new run's project.
@@ -141,7 +141,7 @@ fn creator(
             None => return Ok(None),
         },
     };
-    let mut plan = Launch::new(file, Some(args.run.clone()), &args.options)?;
+    let mut plan = Launch::new(file, Some(args.run.clone()), args.options.data_dir.as_deref())?;
     if let Some(session) = sessions.first().filter(|_| revision::is_fresh(&plan)) {
         revision::fit(&mut plan, &args.run, session)?;
         plan.is_new = true;
@@ -185,7 +185,7 @@ fn checked_run_file(args: &ShareArgs) -> Result<RunFile> {
     let file = RunFile::read(&args.run)?;
     // After --train-on, the flags are those of the last run.
     let last = newest(args).map(|plan| plan.file.run).ok().filter(|run| run.tickets_of.is_some());
-    let settings = RunArgs {
+    let settings = RunDescription {
         from: args.settings.from.clone().filter(|_| last.is_none()),
         ..args.settings.clone()
     };
@@ -193,6 +193,12 @@ fn checked_run_file(args: &ShareArgs) -> Result<RunFile> {
     if let Some(contradiction) = contradiction(&settings, args.members, &compared, &args.run)? {
         bail!(
             "{contradiction}; for a new run, name a new file, such as --run new.toml; --train-on makes one of another length from its model"
+        );
+    }
+    if args.lab && !file.run.lab {
+        bail!(
+            "--lab: the run of {} allows no injected faults; for a new run, name a new file, such as --run new.toml",
+            args.run.display()
         );
     }
     if args.admission.is_some_and(|asked| asked != file.run.admission) {
@@ -219,8 +225,7 @@ fn make_run(
     remote: &Remote,
 ) -> Result<Option<(RunFile, bool)>> {
     let is_exposed = args.with_code || args.options.borrows_relays == Some(true);
-    let admission =
-        admitted(args.admission.or(is_exposed.then_some(Admission::Invited)), &args.settings);
+    let admission = args.admission.or(is_exposed.then_some(Admission::Invited));
     let is_alone = args.admission == Some(Admission::Invited)
         && args.settings.shards != Shards::Own
         && !args.with_code;
@@ -229,14 +234,16 @@ fn make_run(
     args.options.part.put_into(&mut part);
     let probes = part.gradient == GradientChoice::Probe;
     let method = args.settings.method.or(probes.then_some(MethodKind::Subspace));
-    let (key, run) = (Identity::generate(), RunArgs { method, ..args.settings.clone() });
+    let (key, run) = (Identity::generate(), RunDescription { method, ..args.settings.clone() });
     let mut init = InitArgs {
         out: args.run.clone(),
         members: Some(members),
-        admission: Some(admission),
+        admission,
         summary: Vec::new(),
+        topology: None,
+        rates: None,
         force: false,
-        lab: false,
+        lab: args.lab,
         code,
         run,
     };

@@ -9,10 +9,11 @@ use rumormill::run::manifest::Admission;
 
 use super::args::ShareArgs;
 use crate::config::node_settings::Participation;
-use crate::console::{confirm, refuse_if};
+use crate::console::refuse_if;
 use crate::daemon::runtime;
 use crate::net::{Network, NetworkConfig, Reach, ip_of, reach, usable_here};
 use crate::storage::identity::Identity;
+use crate::terminal::confirm;
 
 /// What using the public network costs.
 pub(crate) const STRANGERS_LEARN: &str = "Strangers there learn this machine's addresses, its peer id, and that it runs \

@@ -11,19 +11,19 @@ use rumormill::run::manifest::{Admission, Manifest};
 use super::args::ShareArgs;
 use super::code::Offer;
 use super::train_on;
-use crate::config::busy::busy;
 use crate::config::run_file::RunFile;
-use crate::config::script::{check_sizes, next_manifest};
-use crate::console::confirm;
-use crate::member::command_line::is_in_background;
+use crate::launch::command_line::is_in_background;
 use crate::member::plan::Launch;
 use crate::member::project::held;
+use crate::prepare::busy::busy;
+use crate::prepare::script::{check_sizes, next_manifest};
 use crate::project::changes::Changes;
 use crate::script::Session;
 use crate::storage::checkpoint::{path_in, write_base};
 use crate::storage::file::{NEXT, oldest, write_atomically};
 use crate::storage::log::LOG_NAME;
 use crate::storage::run_key;
+use crate::terminal::confirm;
 
 /// Begins the next run if the user wants one: by `--train-on`, or because this command differs from the run of `plan`.
 pub(super) fn go_on(args: &ShareArgs, plan: &Launch) -> Result<()> {

@@ -6,15 +6,15 @@ use anyhow::Result;
 use rumormill::protocol::LogSource;
 
 use crate::config::data_files;
-use crate::config::language::look_for;
-use crate::config::prepared::Prepared;
+use crate::config::look::look_for;
 use crate::config::run_file::RunFile;
-use crate::config::script::FIXED_NAME;
 use crate::member::directory::{check_owner, check_run_file, keep_run_file, share_data};
 use crate::member::plan::Launch;
 use crate::member::replay::Replayed;
 use crate::member::rows;
 use crate::member::settings::Recovery;
+use crate::prepare::prepared::Prepared;
+use crate::prepare::script::FIXED_NAME;
 use crate::script::Session;
 use crate::storage::file::write_atomically_with;
 use crate::storage::identity::Identity;

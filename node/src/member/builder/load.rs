@@ -8,16 +8,18 @@ use rumormill::model::objective::Split;
 use rumormill::model::params::State;
 use rumormill::protocol::message::Part;
 
+use super::graph_name::identity_as;
 use super::open::LoadedNode;
-use crate::config::prepared::{Prepared, cores};
-use crate::config::task::LearnerKind;
 use crate::daemon::sync::download;
 use crate::error::Error;
-use crate::loss::{self, Loss, LossObjective};
+use crate::loss::{Loss, LossObjective};
 use crate::member::directory::{check_run_file, keep_base};
 use crate::member::plan::Launch;
 use crate::member::rows;
 use crate::member::settings::Settings;
+use crate::prepare::loss;
+use crate::prepare::prepared::{Prepared, cores};
+use crate::prepare::task::LearnerKind;
 use crate::script::Session;
 use crate::storage::file::{make_private, remove_parts};
 use crate::storage::identity::{DirectoryLock, Identity};
@@ -30,8 +32,10 @@ const EVALUATED_MIN: usize = 150;
 
 /// The settings of a node before its start. [`Node::builder`](crate::Node::builder) makes one.
 ///
-/// By default, the node listens on a free TCP port of all interfaces, and keeps its files in a
-/// temporary directory. It contacts only the members of its run.
+/// By default, the node listens on a free TCP port of all interfaces, and contacts only the members
+/// of its run. Without a [data directory](NodeBuilder::data_dir), it removes its files when it ends.
+/// It keeps them only while the run needs its vote: the next node that joins this run on this
+/// machine then takes its place.
 #[must_use = "a node trains only after `start`"]
 #[derive(derive_more::Debug)]
 pub struct NodeBuilder {
@@ -49,6 +53,10 @@ pub(crate) struct Embedding {
     /// What the node trains, instead of the model and the data that a run file names.
     pub(crate) loss: Option<Box<dyn Loss>>,
     pub(crate) creation: Option<Creation>,
+    /// The most calls of the loss at a time, if the program has chosen that.
+    pub(crate) threads: Option<usize>,
+    /// The lock of the data directory, if it was taken already.
+    pub(crate) lock: Option<DirectoryLock>,
     /// The first setting that was invalid.
     pub(crate) mistake: Option<Error>,
 }
@@ -65,11 +73,11 @@ impl NodeBuilder {
         NodeBuilder { plan, settings, embedding: Embedding::default() }
     }
 
-    /// Locks the data directory, and loads what the node trains. Also returns the model of its loss, if it has one.
-    pub(crate) fn load(self) -> Result<(LoadedNode, Option<Arc<LossObjective>>)> {
+    /// Locks the data directory, and loads what the node trains. That is a Rust program's `loss`, if it has one.
+    pub(crate) fn load(self, loss: Option<&Arc<LossObjective>>) -> Result<LoadedNode> {
         let NodeBuilder { mut plan, settings, embedding } = self;
         let directory = plan.directory.clone();
-        let lock = DirectoryLock::acquire(&directory)?;
+        let lock = embedding.lock.map_or_else(|| DirectoryLock::acquire(&directory), Ok)?;
         make_private(&directory);
         if let Some(Creation { run_key, base }) = embedding.creation {
             check_run_file(&directory, &plan.file)?;
@@ -82,16 +90,16 @@ impl NodeBuilder {
         // The key of a local run's process is as new as its log.
         let distrust_log =
             Identity::exists(&directory) && !settings.local.has_parent && !plan.is_new;
-        let identity = Identity::load_or_create(&directory)?;
-        let (prepared, objective) = match embedding.loss {
-            Some(loss) => {
-                let (prepared, objective) = loss::load(&plan.file, loss)?;
-                plan.file.node.inputs = plan.file.node.inputs.with_whole_paths();
-                (prepared, Some(objective))
-            }
-            None => (load_files(&mut plan, settings.stay)?, None),
+        let identity = identity_as(&directory, &plan.file.run, settings.graph_name.as_deref())?;
+        let mut prepared = match loss {
+            Some(objective) => loss::load(&plan.file, objective)?,
+            None => load_files(&mut plan, settings.stay)?,
         };
-        Ok((LoadedNode { plan, prepared, settings, identity, distrust_log, lock }, objective))
+        plan.file.node.inputs = plan.file.node.inputs.with_whole_paths();
+        if plan.file.run.has_own_rows() {
+            prepared.set_baseline(&prepared.evaluate_base(Split::Sample)?);
+        }
+        Ok(LoadedNode { plan, prepared, settings, identity, distrust_log, lock })
     }
 }
 
@@ -112,7 +120,6 @@ fn load_files(plan: &mut Launch, stays: bool) -> Result<Prepared> {
         prepared.task.learner = LearnerKind::Script(Some(Arc::new(Session::absent()?)));
     }
     prepared.works()?;
-    file.node.inputs = file.node.inputs.with_whole_paths();
     prepared.task.threads = cores();
     let held_out = prepared.task.objective().ok().and_then(|it| it.held_out_rows()).unwrap_or(0);
     prepared.task.held_out_stride = prepared.row_parts().min(held_out / EVALUATED_MIN).max(1);
@@ -121,9 +128,6 @@ fn load_files(plan: &mut Launch, stays: bool) -> Result<Prepared> {
             Some(warning) => tracing::warn!("{warning}"),
             None => tracing::info!("{note}"),
         }
-    }
-    if has_own_rows {
-        prepared.set_baseline(&prepared.evaluate_base(Split::Sample)?);
     }
     Ok(prepared)
 }

@@ -1,6 +1,7 @@
 //! Starts a node, for the commands and for the library: `load` comes first, and `open` second.
 
 mod folder;
+mod graph_name;
 mod load;
 mod open;
 

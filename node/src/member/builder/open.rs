@@ -7,17 +7,19 @@ use anyhow::{Context, Result};
 use rumormill::base::id::NodeId;
 use rumormill::base::time::Time;
 use rumormill::consensus::genesis::Founding;
+use rumormill::data::listed;
 use rumormill::protocol::Config;
+use rumormill::run::manifest::Rates;
 use rumormill::subspace::projected_gradient::Gradient;
 use rumormill_topology::rate::RateScheme;
 
 use super::folder::{OpenLog, keep_files, open_log};
-use crate::config::cost::{self, Limits};
-use crate::config::fault::Lab;
 use crate::config::gradient::GradientChoice;
 use crate::config::ingredients::ingredients;
-use crate::config::prepared::Prepared;
-use crate::config::worth::{self, Links};
+use crate::config::run_file::RunFile;
+use crate::console::refuse_if;
+use crate::cost::limits::{self, Limits};
+use crate::cost::worth::{self, Links};
 use crate::daemon::Daemon;
 use crate::daemon::report::api::Handle;
 use crate::daemon::report::history::HistoryFiles;
@@ -26,8 +28,10 @@ use crate::daemon::sync::Checkpoints;
 use crate::member::directory::{check_admission, checkpoints_of, guest};
 use crate::member::plan::Launch;
 use crate::member::project;
-use crate::member::settings::Settings;
+use crate::member::settings::{Faulty, Settings};
 use crate::net::Network;
+use crate::prepare::lab::Lab;
+use crate::prepare::prepared::Prepared;
 use crate::storage::identity::{DirectoryLock, Identity, node_of};
 use crate::storage::run_key::RunKey;
 use crate::storage::{checkpoint, run_key};
@@ -61,6 +65,7 @@ impl LoadedNode {
         let part = &settings.part;
         let run = file.run.run_id();
         let gradient = gradient(&prepared, part.gradient)?;
+        let lab = lab(file, &prepared, &settings, &identity)?;
         let OpenLog { store, entries, source, instance } =
             open_log(directory, file, &identity, part.sync, settings.recovery)?;
         // A directory with a run file must have its ticket, also after a kill.
@@ -123,7 +128,7 @@ impl LoadedNode {
             && (is_first_start || limits.written_per_day.or(limits.sent_per_month).is_some())
         {
             prepared.time_gradient(gradient)?;
-            tracing::info!("{}", cost::statement(&prepared, limits));
+            tracing::info!("{}", limits::statement(&prepared, limits));
             let links = Links { sent_per_s: limits.sent_per_s, round_trip_s: 0.0 };
             // The run's creator was told the worth of machines without such a limit.
             if links.sent_per_s.is_some()
@@ -145,9 +150,9 @@ impl LoadedNode {
             up_limit_bytes_per_s: limits.sent_per_s,
             repeat_pause_min: Time::from_millis(1_000),
             model_wait: Time::from_millis(1_000),
-            ..settings.protocol_config(&identity, file.run.method)?
+            measures_whole_records: lab.as_ref().is_some_and(|lab| lab.own_attack.is_some()),
+            ..settings.protocol_config(&identity, &file.run)?
         };
-        let colluders = colluders(&settings, &identity);
         let setup = Setup {
             config,
             connections: connections(&plan, &settings, kept, inviter.and_then(node_of))?,
@@ -163,7 +168,7 @@ impl LoadedNode {
                 ..reporting
             },
             limits,
-            lab: file.run.lab.then(|| Lab { fault: file.faults, ..Lab::new(&prepared, colluders) }),
+            lab,
             emulation: settings.local.emulation,
             training: prepared.into(),
             identity,
@@ -194,8 +199,19 @@ fn introduce(Launch { file, directory, .. }: &Launch, identity: &Identity, gradi
     let what = crate::console::subject(&run.model, &run.data);
     tracing::info!("run {} ({what}), data directory {}", run.run_id().short(), directory.display());
     tracing::debug!("peer id {}", identity.peer_id());
-    tracing::info!("{}", crate::config::method::statement(run));
-    tracing::info!("{}", ingredients(run, &[gradient], RateScheme::Uniform, None));
+    tracing::info!("{}", crate::prepare::method::statement(run));
+    let rates = match run.graph.as_ref().map(|graph| graph.rates) {
+        None | Some(Rates::Uniform) => RateScheme::Uniform,
+        Some(Rates::File) => RateScheme::File,
+        Some(Rates::Optimal) => RateScheme::Optimal,
+    };
+    let members = run.graph.as_ref().map(|graph| graph.names.len());
+    tracing::info!("{}", ingredients(run, &[gradient], rates, members));
+    if let Some(graph) = &run.graph {
+        let own = graph.place_of(&identity.node_id());
+        let neighbors = listed(graph.neighbors(own).map(|(place, _)| graph.names[place].clone()));
+        tracing::info!("this node is {}, and exchanges with {neighbors}", graph.names[own]);
+    }
 }
 
 fn connections(
@@ -231,11 +247,27 @@ fn history_files(plan: &Launch, settings: &Settings, identity: &Identity) -> His
     }
 }
 
-/// The nodes that are known to misbehave, including this one.
-fn colluders(settings: &Settings, identity: &Identity) -> Vec<NodeId> {
-    let mut all = settings.local.colluders.clone();
-    all.push(identity.node_id());
-    all.sort_unstable();
-    all.dedup();
-    all
+/// What the node needs to misbehave, if its run allows that.
+fn lab(
+    file: &RunFile,
+    prepared: &Prepared,
+    settings: &Settings,
+    identity: &Identity,
+) -> Result<Option<Lab>> {
+    if !file.run.lab {
+        return refuse_if(
+            settings.faulty.is_some(),
+            "--faulty: this run allows no injected faults; make one with `rumormill init --lab` or `rumormill share --lab`",
+        )
+        .map(|()| None);
+    }
+    let mut colluders = settings.local.colluders.clone();
+    colluders.push(identity.node_id());
+    colluders.sort_unstable();
+    colluders.dedup();
+    let lab = Lab { fault: file.faults, ..Lab::new(prepared, colluders) };
+    match &settings.faulty {
+        Some(Faulty { attack, python }) => lab.with_attack(attack, python, &file.run).map(Some),
+        None => Ok(Some(lab)),
+    }
 }

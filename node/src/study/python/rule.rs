@@ -11,7 +11,7 @@ use rumormill::model::params::State;
 use rumormill::spsa::probe::Directions;
 use serde_json::{Value, json};
 
-use super::function::{Function, Space};
+use crate::program::python::{Function, Space};
 
 /// The most numbers of earlier results that are remembered.
 const REMEMBERED_MAX: usize = 1 << 23;

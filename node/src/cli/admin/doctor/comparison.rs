@@ -62,8 +62,8 @@ pub(super) fn compare(words: &[String]) -> Result<u8> {
         let outcome = run(name, flags, words)?;
         if !outcome.printed.is_success {
             let last = last_lines(&outcome.printed.err, FAILURE_LINES);
-            crate::console::print(&table(&outcomes)?)?;
-            crate::console::print(&format!(
+            crate::terminal::print(&table(&outcomes)?)?;
+            crate::terminal::print(&format!(
                 "PROBLEM  the run \"{name}\" has failed; its last lines are:{last}\n"
             ))?;
             return Ok(1);
@@ -72,7 +72,7 @@ pub(super) fn compare(words: &[String]) -> Result<u8> {
         say!("{name}: {}{}", span(outcome.seconds), loss.unwrap_or_default());
         outcomes.push(outcome);
     }
-    crate::console::print(&(table(&outcomes)? + &conclusion(&outcomes)?))?;
+    crate::terminal::print(&(table(&outcomes)? + &conclusion(&outcomes)?))?;
     Ok(0)
 }
 

@@ -14,5 +14,5 @@ pub(super) fn print(about: &str, finding: &Finding) -> Result<()> {
 }
 
 pub(super) fn print_line(mark: &str, about: &str, text: &str) -> Result<()> {
-    crate::console::print(&format!("{mark:<8} {about:<14} {text}\n"))
+    crate::terminal::print(&format!("{mark:<8} {about:<14} {text}\n"))
 }

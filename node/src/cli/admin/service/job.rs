@@ -9,7 +9,7 @@ use rustix::process::{Pid, Signal, kill_process};
 use serde::{Deserialize, Serialize};
 
 use crate::cli::signal::signal;
-use crate::member::command_line::{CRASHES, TICKET_VARIABLE, take_ticket};
+use crate::launch::command_line::{CRASHES, TICKET_VARIABLE, take_ticket};
 use crate::storage::file::write_secret;
 
 /// The pause after a failure doubles from the first to the second. A process that has lasted as long begins anew.

@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, Result, ensure};
 
 use super::job::ServiceJob;
-use crate::config::busy::busy;
+use crate::prepare::busy::busy;
 
 const IS_LAUNCHD: bool = cfg!(target_os = "macos");
 

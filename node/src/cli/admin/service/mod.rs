@@ -13,8 +13,9 @@ use clap::error::ErrorKind;
 use crate::cli::line::{NodeCommand, mistake};
 use crate::config::inputs::Inputs;
 use crate::config::run_file::RunFile;
-use crate::console::{print, usage};
+use crate::console::usage;
 use crate::storage::file::write_atomically;
+use crate::terminal::print;
 use job::ServiceJob;
 use manager::Service;
 
@@ -115,8 +116,8 @@ fn job(line: &[String]) -> Result<ServiceJob> {
             } else if args.settings.inputs.program.is_none()
                 && args.settings.inputs.script.is_empty()
             {
-                let settings = crate::member::earlier_model::with_earlier_model(&args.settings);
-                settings.inputs.source(&settings.spec()?).load(&crate::config::language::look)?;
+                let settings = crate::launch::earlier_model::with_earlier_model(&args.settings);
+                settings.inputs.source(&settings.spec()?).load(&crate::config::look::look)?;
             }
             &args.options
         }

@@ -29,7 +29,7 @@ impl Lines {
         let text = String::from_utf8(self.0.into_inner()?)?;
         match &args.out {
             Some(path) => write_atomically(path, text),
-            None => crate::console::print(&text),
+            None => crate::terminal::print(&text),
         }
     }
 }

@@ -13,9 +13,9 @@ use rumormill_language::{Conversations, Folder, Sampling, Trained};
 use super::args::PredictArgs;
 use super::lines::{Lines, warn_of_unknown};
 use crate::cli::model::chat::Writer;
-use crate::config::busy::busy;
-use crate::config::language::look;
+use crate::config::look::look;
 use crate::daemon::report::classes::ClassReport;
+use crate::prepare::busy::busy;
 
 /// Number of texts that are continued side by side.
 const BATCH: usize = 16;
@@ -61,7 +61,7 @@ pub(super) fn run(path: &Path, args: &PredictArgs) -> Result<u8> {
         if let Some(report) =
             ClassReport::compare(&trained.labels, predicted.into_iter(), &raw.labels)
         {
-            crate::console::write_stderr(&report.to_text());
+            crate::console::tell(&report.to_text());
         }
     }
     Ok(0)

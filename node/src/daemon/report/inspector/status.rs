@@ -28,6 +28,7 @@ impl Inspector<'_> {
             members,
             view,
             gathering,
+            graph_gap: self.vacancies().or_else(|| self.cut()),
             other_runs,
             has_visitor: self.reports.has_visitor,
         }

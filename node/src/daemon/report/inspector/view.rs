@@ -1,5 +1,7 @@
 //! Makes the view of a run.
 
+use std::collections::{BTreeMap, BTreeSet};
+
 use rumormill::base::id::Origin;
 use rumormill::sparse::settings::ENDLESS_STEPS;
 
@@ -64,7 +66,12 @@ impl Inspector<'_> {
             };
             let MemberLine { weight, trust, is_here, .. } = *line;
             let fault = if is_here { status.fault.as_ref().map(ToString::to_string) } else { None };
-            MemberView { own: line.own.clone(), weight, trust, is_here, state, why, fault }
+            let place = manifest
+                .graph
+                .as_ref()
+                .zip(roster.id(*origin))
+                .map(|(graph, id)| graph.place_of(id));
+            MemberView { own: line.own.clone(), weight, trust, is_here, state, why, fault, place }
         });
 
         let neighbors = self.peers.links.keys().filter_map(|node| roster.origin(node));
@@ -72,6 +79,16 @@ impl Inspector<'_> {
             let (here, other) = (here?, places.binary_search(&other).ok()?);
             Some((here.min(other), here.max(other)))
         });
+        let mut links = BTreeSet::from_iter(links);
+        if let Some(graph) = &manifest.graph {
+            let of_place =
+                roster.ids().enumerate().map(|(member, (_, id))| (graph.place_of(id), member));
+            let of_place = BTreeMap::from_iter(of_place);
+            links.extend(graph.edges.iter().filter_map(|&(a, b, _)| {
+                let [a, b] = [of_place.get(&a.into())?, of_place.get(&b.into())?];
+                Some((*a.min(b), *a.max(b)))
+            }));
+        }
         let waits = self.waits_long_for();
         // With own rows, members agree only on a ratio of losses.
         let has_loss = manifest.validates() && !manifest.has_own_rows() && !manifest.is_black_box();
@@ -96,7 +113,7 @@ impl Inspector<'_> {
             per_class: self.reports.history.as_ref().and_then(|history| history.classes.clone()),
             rmse: self.reports.history.as_ref().and_then(History::rmse),
             bytes_sent: counts.bytes_sent,
-            links: links.collect(),
+            links,
             members: members.collect(),
             wait_limit: status
                 .wait

@@ -3,10 +3,12 @@
 use std::time::Duration;
 
 use rumormill::base::id::NodeId;
+use rumormill::base::time::Time;
 use rumormill::consensus::voters::quorum;
 
 use super::parts::Inspector;
 use crate::console::span;
+use crate::daemon::peers::graph::{cut_text, reached, vacancies_text};
 
 impl Inspector<'_> {
     /// Whether enough voters are reachable to certify a round.
@@ -17,6 +19,17 @@ impl Inspector<'_> {
         self.spare_voters().is_some()
             && !self.protocol.awaits_company()
             && (decides_alone || !self.peers.links.is_empty())
+    }
+
+    /// Which missing hosts cut this node off from others in the run's graph.
+    pub(crate) fn cut(&self) -> Option<String> {
+        cut_text(self.protocol, |id| self.is_alive(id))
+    }
+
+    /// Whether a member of a graph runs. Without a connection, only the words that others pass on tell.
+    fn is_alive(&self, id: &NodeId) -> bool {
+        let is_heard = self.presence.away_for(id).is_none() && self.protocol.deciding().hears(id);
+        self.peers.connected.contains(id) || (is_heard && self.reports.moved.elapsed() < USUAL_WAIT)
     }
 
     /// The voters that are not there, and the number of voters that the run needs.
@@ -30,10 +43,13 @@ impl Inspector<'_> {
         let is_heard = |id: &NodeId| {
             self.presence.away_for(id).is_none() && self.protocol.deciding().hears(id)
         };
-        let is_here = |id: &NodeId| {
-            *id == self.protocol.id()
-                || self.peers.links.contains_key(id)
-                || (hears_others && is_heard(id))
+        let graph = self.protocol.manifest().graph.as_ref();
+        let reached =
+            graph.map(|graph| (graph, reached(self.protocol, graph, |id| self.is_alive(id))));
+        let is_here = |id: &NodeId| match &reached {
+            _ if *id == self.protocol.id() => true,
+            Some((graph, places)) => places.contains(&graph.place_of(id)) && self.is_alive(id),
+            None => self.peers.links.contains_key(id) || (hears_others && is_heard(id)),
         };
         let absent = ids.filter(|id| !is_here(id)).collect();
         (absent, quorum(voting.len(), self.tolerated()))
@@ -64,6 +80,14 @@ impl Inspector<'_> {
         self.waits_for().filter(|_| !is_usual).map(plain)
     }
 
+    /// Why a run with a graph does not start, unless it only lacks the node with its key.
+    pub(crate) fn vacancies(&self) -> Option<String> {
+        let manifest = self.protocol.manifest();
+        let open =
+            self.protocol.deciding().vacancies(manifest, Time(self.age.as_nanos() as u64))?;
+        vacancies_text(manifest.graph.as_ref()?, &open)
+    }
+
     /// What the node waits for, if it cannot go on.
     pub(crate) fn waits_for(&self) -> Option<String> {
         if self.compute.has_script_ended_training() {
@@ -71,6 +95,9 @@ impl Inspector<'_> {
         }
         if let Some(fetch) = &self.sync.fetch {
             return Some(format!("the model of the run is being fetched{}", fetch.progress()));
+        }
+        if let Some(text) = self.vacancies() {
+            return Some(text);
         }
         let awaited: Vec<String> =
             self.protocol.awaited_members().iter().map(|id| self.names.label(id)).collect();
@@ -94,6 +121,11 @@ impl Inspector<'_> {
         let missing = needed.saturating_sub(voters - absent.len());
         if missing == 0 {
             return Some(stalled.to_owned()).filter(|_| !self.protocol.is_resting());
+        }
+        if let Some(cut) = self.cut() {
+            return Some(format!(
+                "{cut}. If the run has ended meanwhile, start a neighbor with --stay"
+            ));
         }
         let name = |id: &NodeId| match self.presence.away_for(id) {
             Some(away) => {

@@ -18,14 +18,14 @@ use rumormill::model::params::State;
 use rumormill_topology::Topology;
 use tokio::sync::watch;
 
-use crate::config::prepared::cores;
 use crate::daemon::baselines::{VectorDaemon, VectorEnd, VectorProgress};
 use crate::daemon::report::summary::NodeSummary;
 use crate::driver::Remote;
 use crate::jobs::local::args::{LocalArgs, identity, network, runtime};
 use crate::jobs::local::report::Summary;
-use crate::member::running::{AbortOnDrop, run_together};
+use crate::launch::running::{AbortOnDrop, run_together};
 use crate::net::NetworkConfig;
+use crate::prepare::prepared::cores;
 use crate::storage::export;
 use crate::storage::file::write_atomically;
 use crate::storage::identity::Identity;
@@ -58,7 +58,7 @@ pub(crate) fn run(args: &LocalArgs, topology: &Topology, remote: &Remote) -> Res
         consensus_distance: Some(consensus_distance(&x)),
         ..Summary::new(args, topology, seconds, (0..x.len()).map(line).collect())
     };
-    crate::console::report(args.json, &summary, &summary.to_text())?;
+    crate::terminal::report(args.json, &summary, &summary.to_text())?;
     summary.warnings(args).iter().for_each(|warning| say!("warning: {warning}"));
     if let (Some(folder), Some(first)) = (&args.export, outcomes.first()) {
         let params = narrow(&first.x);

@@ -1,0 +1,8 @@
+//! The one description from which every new run is made. Flags, the lab and the library only fill it in.
+
+pub mod graph;
+pub mod language;
+pub mod roles;
+mod run;
+
+pub use run::{Faults, FoundersRows, RunDescription, TaskName};

@@ -1,0 +1,5 @@
+//! The flags that several commands share. They only fill in a run's description and a node's settings.
+
+mod filling;
+mod node;
+mod run;

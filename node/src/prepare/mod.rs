@@ -1,0 +1,23 @@
+//! Makes a run ready to start: a new one from its description (`new_run`), or one that exists from its file (`existing`).
+//!
+//! Both give a [`Prepared`](prepared::Prepared). Each kind of model has a file: `black_box`, `language`, `loss`,
+//! `program` and `script`. `defaults`, `method`, `spsa` and `costly` choose what a description leaves open.
+
+mod black_box;
+pub mod busy;
+mod costly;
+mod defaults;
+mod existing;
+pub mod lab;
+pub mod language;
+pub(crate) mod loss;
+pub(crate) mod method;
+mod new_run;
+pub mod own_rows;
+pub mod prepared;
+pub(crate) mod program;
+pub(crate) mod run_data;
+pub(crate) mod script;
+mod spsa;
+pub(crate) mod spsa_cost;
+pub mod task;

@@ -1,0 +1,57 @@
+//! Own rows, and held-out ones.
+
+use rumormill_node::{Error, Loss, Run};
+
+use super::{ENDLESS, Regression, input, join, on_loopback, within_patience};
+
+/// Rows that tell only of one of two weights: it should be 1.
+#[derive(Clone, Copy)]
+struct Site {
+    weight: usize,
+    rows: usize,
+}
+
+impl Loss for Site {
+    fn initial_weights(&self) -> Vec<f32> {
+        vec![0.0; 2]
+    }
+
+    fn rows(&self) -> usize {
+        self.rows
+    }
+
+    fn loss(&self, weights: &[f32], rows: &[usize]) -> f64 {
+        let error = |row: &usize| {
+            assert!(*row < self.rows);
+            f64::from(weights[self.weight]) - 1.0 + 0.1 * input(self.weight as u64, *row, 0)
+        };
+        rows.iter().map(|row| error(row).powi(2)).sum::<f64>() / rows.len() as f64
+    }
+}
+
+#[test]
+fn members_with_own_rows_learn_what_none_of_them_knows_alone() {
+    within_patience(async {
+        let [large, small] = [Site { weight: 0, rows: 1000 }, Site { weight: 1, rows: 40 }];
+        let run = Run::builder(large, 2, 200).own_rows(true).create().await.unwrap();
+        let creator = on_loopback(run, large).stay(true).start().await.unwrap();
+        let other_size = on_loopback(join(&creator).await, Regression::new()).start().await;
+        assert_eq!(other_size.unwrap_err(), Error::OtherSize { here: 20, run: 2 });
+        let friend = on_loopback(join(&creator).await, small).start().await.unwrap();
+        let weights = friend.finished().await.unwrap();
+        assert!(weights.iter().all(|weight| (weight - 1.0).abs() < 0.3), "{weights:?}");
+    });
+}
+
+#[test]
+fn held_out_rows_end_an_endless_run() {
+    within_patience(async {
+        let site = Site { weight: 0, rows: 1000 };
+        let too_many = Run::builder(site, 1, ENDLESS).hold_out(501).create().await;
+        assert!(matches!(too_many, Err(Error::Invalid(text)) if text.contains("at most half")));
+        let run = Run::builder(site, 1, ENDLESS).hold_out(100).create().await.unwrap();
+        let node = on_loopback(run, site).start().await.unwrap();
+        let weights = node.finished().await.unwrap();
+        assert!((weights[0] - 1.0).abs() < 0.3, "{weights:?}");
+    });
+}
