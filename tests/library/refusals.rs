@@ -113,7 +113,8 @@ fn wrong_addresses_tickets_and_directories_have_their_errors() {
 
         // The refused run has left the directory as it was.
         let run = Run::open(home.path("a")).unwrap().unwrap();
-        on_loopback(run, Regression::new()).start().await.unwrap().ticket().await.unwrap();
+        let builder = on_loopback(run, Regression::new()).data_dir(home.path("a"));
+        builder.start().await.unwrap().ticket().await.unwrap();
     });
 }
 

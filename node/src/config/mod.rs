@@ -2,6 +2,7 @@
 
 pub mod address;
 pub mod amount;
+pub mod busy;
 pub mod data_files;
 pub mod emulation;
 pub mod gradient;

@@ -17,7 +17,7 @@ use crate::daemon::report::measure::Measure;
 use crate::launch::export::describe;
 use crate::launch::export::export_folder;
 use crate::member::directory::home;
-use crate::prepare::busy::busy;
+use crate::config::busy::busy;
 use crate::prepare::language::folder_bytes;
 use crate::storage::file::write_atomically;
 use crate::storage::models::{About, MODEL, RunFolder, kept};

@@ -19,7 +19,7 @@ use crate::config::inputs::Inputs;
 use crate::config::run_file::RunFile;
 use crate::console::{refuse_if, usage};
 use crate::description::RunDescription;
-use crate::prepare::busy::busy;
+use crate::config::busy::busy;
 use crate::prepare::prepared::{Loaded, Prepared, cores};
 use crate::prepare::program::{dataset, read_base};
 use crate::prepare::task::TrainingTask;

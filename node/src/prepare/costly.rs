@@ -10,7 +10,7 @@ use rumormill::spsa::size::{self, RoundPlan};
 use rumormill::spsa::width::Trials;
 use rumormill::subspace::learning_rate::StepChoice;
 
-use crate::prepare::busy::busy;
+use crate::config::busy::busy;
 use crate::prepare::defaults::ENDLESS;
 use crate::prepare::prepared::{Prepared, cores};
 

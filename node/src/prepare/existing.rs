@@ -11,7 +11,7 @@ use rumormill::model::params::State;
 use rumormill::run::manifest::DataMode;
 
 use crate::config::run_file::RunFile;
-use crate::prepare::busy::busy;
+use crate::config::busy::busy;
 use crate::prepare::prepared::{Loaded, Prepared, model};
 use crate::prepare::task::TrainingTask;
 

@@ -4,7 +4,6 @@
 //! `program` and `script`. `defaults`, `method`, `spsa` and `costly` choose what a description leaves open.
 
 mod black_box;
-pub mod busy;
 mod costly;
 mod defaults;
 mod existing;

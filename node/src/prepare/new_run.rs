@@ -28,7 +28,7 @@ use crate::config::look::look;
 use crate::console::{refuse_if, usage};
 use crate::description::{Faults, RunDescription};
 use crate::loss::{Loss, LossObjective};
-use crate::prepare::busy::busy;
+use crate::config::busy::busy;
 use crate::prepare::defaults::{self, Length};
 use crate::prepare::lab::fits;
 use crate::prepare::prepared::{EVALUATION_SHARE, Loaded, Prepared, cores, model, round_s};

@@ -19,7 +19,7 @@ use serde::{Deserialize, Serialize};
 use crate::config::inputs::Inputs;
 use crate::config::look::look;
 use crate::description::{FoundersRows, RunDescription};
-use crate::prepare::busy::busy;
+use crate::config::busy::busy;
 use crate::prepare::prepared::{Prepared, model};
 use crate::prepare::task::TrainingTask;
 

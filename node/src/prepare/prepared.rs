@@ -16,7 +16,7 @@ use rumormill::sparse::update::SENDERS_MAX;
 use rumormill::spsa::size::LinkTimes;
 
 use crate::config::inputs::Inputs;
-use crate::prepare::busy::busy;
+use crate::config::busy::busy;
 use crate::prepare::spsa_cost::SpsaCost;
 use crate::prepare::task::TrainingTask;
 

@@ -16,7 +16,7 @@ use crate::config::gradient::GradientChoice;
 use crate::config::inputs::Inputs;
 use crate::config::run_file::RunFile;
 use crate::description::RunDescription;
-use crate::prepare::busy::busy;
+use crate::config::busy::busy;
 use crate::prepare::prepared::Loaded;
 use crate::prepare::task::TrainingTask;
 use crate::program::message::Description;

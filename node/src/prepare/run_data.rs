@@ -10,7 +10,7 @@ use rumormill::data::source::{DataFormat, DataSource};
 
 use crate::config::look::{look_for, look_past_delta_log};
 use crate::config::run_file::RunFile;
-use crate::prepare::busy::busy;
+use crate::config::busy::busy;
 
 /// A node's data are not those of its run.
 #[derive(Debug, thiserror::Error)]

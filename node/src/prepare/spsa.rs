@@ -14,7 +14,7 @@ use rumormill::spsa::width::Trials;
 
 use crate::console::refuse_if;
 use crate::description::RunDescription;
-use crate::prepare::busy::busy;
+use crate::config::busy::busy;
 use crate::prepare::defaults::{ENDLESS, LANGUAGE_S};
 use crate::prepare::prepared::Prepared;
 

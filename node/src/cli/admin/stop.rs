@@ -11,7 +11,7 @@ use crate::daemon::report::api::{Answer, Request};
 use crate::daemon::report::control::ask;
 use crate::driver::{WaitingCommand, waiting_commands};
 use crate::member::directory::home;
-use crate::prepare::busy::busy;
+use crate::config::busy::busy;
 use crate::storage::file::{newest, oldest};
 use crate::storage::identity::DirectoryLock;
 use crate::storage::running;

@@ -12,7 +12,7 @@ use crate::cli::which_run::fitting;
 use crate::daemon::compute::FinalModel;
 use crate::launch::export::describe;
 use crate::member::directory::home;
-use crate::prepare::busy::busy;
+use crate::config::busy::busy;
 use crate::storage::file::newest;
 use crate::storage::log::LOG_NAME;
 use crate::storage::models::{self, HeldOut, KeptModel, MODEL};

@@ -12,7 +12,7 @@ use anyhow::{Context, Result, anyhow, bail, ensure};
 use ureq::tls::{PemItem, RootCerts, TlsConfig, parse_pem};
 
 use super::name::Name;
-use crate::prepare::busy::busy;
+use crate::config::busy::busy;
 use crate::storage::file::{write_atomically, write_atomically_with};
 
 /// Models that talk have a template and marks for the end of an answer. Others lack these files.

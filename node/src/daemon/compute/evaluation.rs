@@ -9,7 +9,7 @@ use parking_lot::Mutex;
 use rumormill::learner::Learner;
 use rumormill::model::objective::{Evaluation, Objective};
 
-use crate::prepare::busy::busy;
+use crate::config::busy::busy;
 
 /// The last evaluation of this process. The nodes of a local run end with one model.
 static LAST: Mutex<Option<EvaluationResult>> = Mutex::new(None);

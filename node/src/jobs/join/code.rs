@@ -16,7 +16,7 @@ use crate::member::destination::Destination;
 use crate::member::directory::{check_ticket, home};
 use crate::member::plan::Launch;
 use crate::member::project::{HASH_DIGITS, folder_in, shown};
-use crate::prepare::busy::busy;
+use crate::config::busy::busy;
 use crate::project::changes::Changes;
 use crate::project::listing::PIECE_LEN;
 use crate::project::packages::Packages;

@@ -33,7 +33,7 @@ use crate::member::next_run::write_own_base;
 use crate::member::plan::Launch;
 use crate::member::rows::{COPY, Unfit, unfit};
 use crate::member::visit::Visit;
-use crate::prepare::busy::busy;
+use crate::config::busy::busy;
 use crate::prepare::script::own_base;
 use crate::script::Session;
 use crate::storage::checkpoint::write_base;

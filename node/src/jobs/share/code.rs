@@ -10,7 +10,7 @@ use super::args::ShareArgs;
 use super::command::for_friends;
 use crate::console::refuse_if;
 use crate::member::project::{projects, shown};
-use crate::prepare::busy::busy;
+use crate::config::busy::busy;
 use crate::project::Project;
 use crate::project::choice::{Choice, Why};
 use crate::project::environment::python_of;

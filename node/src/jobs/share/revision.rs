@@ -15,7 +15,7 @@ use crate::config::run_file::RunFile;
 use crate::launch::command_line::is_in_background;
 use crate::member::plan::Launch;
 use crate::member::project::held;
-use crate::prepare::busy::busy;
+use crate::config::busy::busy;
 use crate::prepare::script::{check_sizes, next_manifest};
 use crate::project::changes::Changes;
 use crate::script::Session;

@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, Result, ensure};
 
 use super::job::ServiceJob;
-use crate::prepare::busy::busy;
+use crate::config::busy::busy;
 
 const IS_LAUNCHD: bool = cfg!(target_os = "macos");
 

@@ -15,7 +15,7 @@ use super::lines::{Lines, warn_of_unknown};
 use crate::cli::model::chat::Writer;
 use crate::config::look::look;
 use crate::daemon::report::classes::ClassReport;
-use crate::prepare::busy::busy;
+use crate::config::busy::busy;
 
 /// Number of texts that are continued side by side.
 const BATCH: usize = 16;
