@@ -99,7 +99,7 @@ pub(crate) fn model_name(name: &str) -> String {
     match (name.strip_prefix("regression::"), name.strip_prefix("regression:")) {
         (Some(penalty), _) => format!("linear:{penalty} regression"),
         (_, Some(layers)) => format!("mlp:{layers} regression"),
-        _ => name.to_owned(),
+        _ => name.replace(";cut=texts", ""),
     }
 }
 

@@ -6,7 +6,12 @@ use ndarray::{Array2, ArrayView1, Axis, Slice};
 use thiserror::Error;
 
 use super::cells::canonical;
-use super::{CLASSES_MAX, Dataset, Features, Raw, Scaling, Table, Values, holdout};
+use super::{
+    CLASSES_MAX, Dataset, Features, Raw, Scaling, Table, Values, excerpt, holdout, listed,
+};
+
+/// What helps if texts have scores.
+pub const SCORES: &str = "language models learn classes here, and no numbers: round the scores to a few levels, such as 1 to 5";
 
 /// Why tables cannot form a dataset.
 #[derive(Clone, Debug, PartialEq, Error)]
@@ -58,6 +63,11 @@ pub enum AssembleError {
          labels with --label-column"
     )]
     Numbers,
+    /// Texts whose labels are numbers to predict.
+    #[error(
+        "most labels are different numbers, but {SCORES}; otherwise name the column of labels with --label-column"
+    )]
+    Scores,
     /// Held-out rows without labels.
     #[error("the test set has no labels; `rumormill predict` finds them with a trained model")]
     Unlabeled,
@@ -129,11 +139,9 @@ impl Dataset {
         if parts.test.1.iter().all(String::is_empty) {
             return Err(AssembleError::Unlabeled);
         }
-        let class_names = Vec::from_iter(
-            classes(parts.train.1.iter().map(|label| (label, 1)))?
-                .into_iter()
-                .map(|(name, _)| name),
-        );
+        let classes = classes(parts.train.1.iter().map(|label| (label, 1)))?;
+        let mut class_names = Vec::from_iter(classes.into_iter().map(|(name, _)| name));
+        parts.about.notes.extend(add_test_classes(&mut class_names, &parts.test.1));
         let numbers = numbered(&class_names);
         let known = |label: &String| numbers.get(&canonical(label)).copied();
         let train = parts.train.1.iter().filter_map(known).collect();
@@ -169,6 +177,24 @@ impl Dataset {
         dataset.test.targets = scaled(test);
         Ok(dataset)
     }
+}
+
+/// Adds a class for each label that only `test` rows have, and returns a warning. No training row teaches it, so these rows
+/// count as wrong. If they are half of all, the file has other labels, and nothing is added.
+fn add_test_classes(class_names: &mut Vec<String>, test: &[String]) -> Option<String> {
+    let known = numbered(class_names);
+    let is_new = |label: &&String| !label.is_empty() && !known.contains_key(&canonical(label));
+    let rows = Vec::from_iter(test.iter().filter(is_new));
+    let new = BTreeMap::from_iter(rows.iter().map(|label| (canonical(label), *label)));
+    if new.is_empty() || 2 * rows.len() >= test.len() || known.len() + new.len() > CLASSES_MAX {
+        return None;
+    }
+    class_names.extend(new.values().copied().cloned());
+    Some(format!(
+        "warning: no training row has the label of {} test rows, so the model cannot learn it, and they count as wrong: {}",
+        rows.len(),
+        listed(new.values().map(|label| format!("{:?}", excerpt(label))))
+    ))
 }
 
 /// The labels of the training or the test set as numbers.

@@ -39,12 +39,45 @@ pub struct Columns {
     pub is_summarized: bool,
     /// Whether a folder is read as release 0.4.0 did it: all splits are one table, and a Delta table's partitions come first.
     pub is_one_table: bool,
+    /// Whether columns are read as release 0.7.0 did it: a cell of the first line wins over a column's number, and nothing
+    /// marks where the texts of a pair meet.
+    pub prefers_names: bool,
+    /// The columns of texts that a model was trained on ([`TableHead::texts`](crate::TableHead::texts)). They count unless `text` names others.
+    pub trained_texts: Vec<String>,
 }
 
 impl Columns {
+    /// The position of a column that the user names by its number from 1, or by its header.
+    pub(super) fn position(&self, asked: &str, first: &StringRecord) -> Option<usize> {
+        match self.prefers_names {
+            true => position(asked, first),
+            false => numbered(asked, first).or_else(|| position(asked, first)),
+        }
+    }
+
+    /// Whether the user has named a column by its cell in the first line, which is then a header.
+    pub(super) fn is_header_cell(&self, asked: &str, first: &StringRecord) -> bool {
+        first.iter().any(|cell| cell == asked)
+            && (self.prefers_names || numbered(asked, first).is_none())
+    }
+
+    /// A warning if a number that the user gave is also the name of another column, as in the files of pandas.
+    pub(super) fn ambiguity(&self, first: &StringRecord, has_names: bool) -> Option<String> {
+        let counts_from_zero =
+            first.iter().enumerate().all(|(place, cell)| cell.parse() == Ok(place));
+        let texts = self.text.iter().flat_map(|asked| asked.split(','));
+        let mut asked = texts.chain(self.label.iter().chain(&self.ignored).map(String::as_str));
+        let asked = asked.find(|asked| self.position(asked, first) != position(asked, first))?;
+        let other = position(asked, first)? + 1;
+        (has_names || counts_from_zero).then(|| {
+            format!("warning: {asked} means column {asked}, counted from 1; for the column that is called {asked}, write {other}")
+        })
+    }
+
     /// The name of an ignored column among those that are `read`, if the rows are summarized.
     pub(super) fn leaked(&self, first: &StringRecord, read: &[usize]) -> Option<String> {
-        let is_read = |name: &&String| position(name, first).is_some_and(|at| read.contains(&at));
+        let is_read =
+            |name: &&String| self.position(name, first).is_some_and(|at| read.contains(&at));
         self.ignored.iter().find(is_read).filter(|_| self.is_summarized).cloned()
     }
 }
@@ -89,11 +122,15 @@ pub(super) fn is_name_of_labels<'a>(first: &str, below: impl Iterator<Item = &'a
     is_word_among_numbers || (rows >= ROWS_BELOW_NAMES && counts.values().all(|count| *count > 1))
 }
 
-/// The position of a column that the user names by its header or by its number from 1.
+/// The position of the column with this number from 1, if there is one.
+pub(super) fn numbered(asked: &str, first: &StringRecord) -> Option<usize> {
+    asked.parse::<usize>().ok()?.checked_sub(1).filter(|place| *place < first.len())
+}
+
+/// The position of the column with this name, or else with this number from 1.
 pub(super) fn position(asked: &str, first: &StringRecord) -> Option<usize> {
-    let number = || asked.parse().ok().filter(|number| (1..=first.len()).contains(number));
     let exact = first.iter().position(|cell| cell == asked);
-    exact.or_else(|| number().map(|number: usize| number - 1)).or_else(|| {
+    exact.or_else(|| numbered(asked, first)).or_else(|| {
         let name = plain_name(asked);
         let mut found =
             (0..first.len()).filter(|index| !name.is_empty() && plain_name(&first[*index]) == name);

@@ -239,6 +239,14 @@ impl DataFile {
         }
     }
 
+    /// Where its table has rows without any value, which all readers leave out: for each, the number of other rows after it.
+    pub fn gaps(&self, columns: &Columns, of_numbers: bool) -> Vec<usize> {
+        match self.format {
+            Some(FileFormat::Plain | FileFormat::Libsvm) => Vec::new(),
+            _ => self.sheet(columns, of_numbers).map_or(Vec::new(), |sheet| sheet.gaps()),
+        }
+    }
+
     /// Its table. In a table `of_numbers`, blanks can separate the cells of a text.
     pub(super) fn sheet(&self, columns: &Columns, of_numbers: bool) -> Result<Sheet<'_>, String> {
         match self.format {

@@ -43,7 +43,7 @@ pub mod summary;
 pub mod tabular;
 pub mod text;
 
-pub use assembly::AssembleError;
+pub use assembly::{AssembleError, SCORES};
 pub use classes::{doubts as class_doubts, respell};
 
 /// Maximum number of classes. With more, the labels are probably the target of a regression.
@@ -181,6 +181,9 @@ pub struct TableHead {
     /// Whether the indices of a LIBSVM file start at 0.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub from_zero: bool,
+    /// The columns of texts: their names, or their numbers from 1. They are no part of a run's schema.
+    #[serde(skip)]
+    pub texts: Vec<String>,
 }
 
 impl TableHead {

@@ -54,7 +54,7 @@ impl Outline {
         let (text_column, label_column) = (name(&columns.text), name(&columns.label));
         Outline {
             content,
-            head: rows.head.clone(),
+            head: TableHead { texts: Vec::new(), ..rows.head.clone() },
             features: rows.values.columns(),
             scaling: rows.scaling,
             text_column,

@@ -200,6 +200,10 @@ impl DataSource {
             matches!(source, AssembleError::UnknownLabel { .. } | AssembleError::Unlabeled);
         let path =
             self.test.clone().filter(|_| is_about_test).unwrap_or_else(|| self.data.clone().into());
+        let source = match source {
+            AssembleError::Numbers if self.content.is_text() => AssembleError::Scores,
+            source => source,
+        };
         DataError::Assemble { path, source }
     }
 

@@ -11,14 +11,17 @@ use std::collections::{BTreeMap, BTreeSet};
 use csv::StringRecord;
 use thiserror::Error;
 
-use super::cells::{Columns, Missing, is_name_of_labels, position};
+use super::cells::{Columns, Missing, is_name_of_labels, numbered, position};
 use super::conversation::{self, Example};
 use super::file::{DataFile, FileFormat};
 use super::sheet::{Object, SAMPLE, Sheet, repeats};
-use super::{Raw, Scaling, Values, excerpt, listed};
+use super::{Raw, Scaling, TableHead, Values, excerpt, listed};
 
 /// Minimum length of a row of running text, in bytes. The row ends with the line in which it reaches this length.
 pub const PASSAGE_LEN: usize = 256;
+
+/// What stands between the texts of a row that has several. Unicode keeps it for such uses. A model reads a line break there.
+pub const JOINT: char = '\u{fdd0}';
 
 /// Default names of the column of texts.
 const TEXT_NAMES: [&str; 4] = ["sentence", "text", "content", "question"];
@@ -50,6 +53,11 @@ pub enum TextError {
         /// The flag that names the column.
         flag: &'static str,
     },
+    /// Rows for a model that was trained on several columns, which they lack.
+    #[error(
+        "the model was trained on the columns {0}, which this file lacks; name its texts with --text-column"
+    )]
+    Trained(String),
     /// A line with more or fewer cells than the first.
     #[error("line {line} has {cells} columns, the first line has {expected}")]
     Ragged {
@@ -91,14 +99,12 @@ pub fn parse(bytes: &[u8], format: FileFormat, columns: &Columns) -> Result<Raw,
     read(&DataFile::new(bytes.to_vec(), Some(format)), columns)
 }
 
-/// Reads texts for a trained model. Labels may be missing, and then they are empty. In running text, every line is a row.
+/// Reads texts for a trained model. Labels and texts may be missing, and then they are empty. In running text, every line is a row.
 ///
 /// # Errors
 /// As for [`read`].
 pub fn read_unlabeled(file: &DataFile, columns: &Columns) -> Result<Raw, TextError> {
-    rows(file, columns, false, |text| {
-        text.lines().filter(|line| !line.trim().is_empty()).map(str::to_owned).collect()
-    })
+    rows(file, columns, false, |text| text.trim_end().lines().map(str::to_owned).collect())
 }
 
 /// `cut` makes rows of running text.
@@ -213,6 +219,19 @@ fn named<'a>(first: &'a StringRecord, names: &'a [&str]) -> impl Iterator<Item =
         .filter(|index| names.iter().any(|name| name.eq_ignore_ascii_case(&first[*index])))
 }
 
+/// The columns on which a model was trained, if a table has them. Numbers say nothing about a table with the usual names.
+fn trained(first: &StringRecord, columns: &Columns, has_usual_name: bool) -> Option<Vec<usize>> {
+    let place = |name: &String| match name.parse::<usize>() {
+        Ok(_) if has_usual_name => None,
+        // Of two columns, the labels are found by their cells.
+        Ok(_) if columns.trained_texts.len() == 1 && first.len() <= 2 => None,
+        Ok(_) => numbered(name, first),
+        Err(_) => position(name, first),
+    };
+    let places: Vec<usize> = columns.trained_texts.iter().map(place).collect::<Option<_>>()?;
+    (!places.is_empty()).then_some(places)
+}
+
 /// The columns of a table that are read.
 struct TextColumns {
     /// Their cells are joined.
@@ -236,9 +255,16 @@ impl TextColumns {
             found: first.iter().take(20).map(excerpt).collect(),
             flag,
         };
-        let find = |asked: &str, flag| position(asked, first).ok_or_else(|| absent(asked, flag));
+        let find =
+            |asked: &str, flag| columns.position(asked, first).ok_or_else(|| absent(asked, flag));
         let texts = match columns.text.as_deref() {
-            None => usual(&TEXT_NAMES).into_iter().collect(),
+            None => match trained(first, columns, usual(&TEXT_NAMES).is_some()) {
+                Some(texts) => texts,
+                None if columns.trained_texts.len() > 1 => {
+                    return Err(TextError::Trained(excerpt(&columns.trained_texts.join(","))));
+                }
+                None => usual(&TEXT_NAMES).into_iter().collect(),
+            },
             Some(asked) if first.iter().any(|name| name == asked) => {
                 vec![find(asked, "--text-column")?]
             }
@@ -271,8 +297,9 @@ impl TextColumns {
             let asked = || [&columns.text, &columns.label].into_iter().flatten();
             usual(&TEXT_NAMES).or(usual(&LABEL_NAMES)).is_some()
                 || asked().any(|asked| {
-                    asked.contains(char::is_alphabetic) || first.iter().any(|cell| cell == asked)
+                    asked.contains(char::is_alphabetic) || columns.is_header_cell(asked, first)
                 })
+                || columns.trained_texts.iter().any(|name| columns.is_header_cell(name, first))
                 || label.is_some_and(|label| {
                     is_name_of_labels(&first[label], below.iter().filter_map(|row| row.get(label)))
                 })
@@ -301,8 +328,10 @@ impl TextColumns {
 fn table(sheet: &Sheet<'_>, columns: &Columns, is_labeled: bool) -> Result<Raw, TextError> {
     let first = sheet.rows().next().ok_or(TextError::Empty)?;
     let chosen = TextColumns::choose(sheet, &first, columns, is_labeled)?;
-    let (mut texts, mut labels, mut left_out) =
-        (Vec::new(), Vec::new(), BTreeMap::<&str, (usize, usize)>::new());
+    let joint = String::from(if columns.prefers_names { '\n' } else { JOINT });
+    let mut texts = Vec::new();
+    let mut labels = Vec::new();
+    let mut left_out = BTreeMap::<&str, (usize, usize)>::new();
     for row in sheet.rows().skip(usize::from(chosen.has_names)) {
         sheet.report("the texts", &row);
         if row.len() != first.len() {
@@ -312,11 +341,12 @@ fn table(sheet: &Sheet<'_>, columns: &Columns, is_labeled: bool) -> Result<Raw, 
                 expected: first.len(),
             });
         }
-        let text =
-            Vec::from_iter(chosen.texts.iter().map(|column| sheet.whole(&row, *column))).join("\n");
+        let parts = Vec::from_iter(chosen.texts.iter().map(|column| sheet.whole(&row, *column)));
+        let is_empty = parts.iter().all(|part| part.trim().is_empty());
+        let text = if is_empty { String::new() } else { parts.join(&joint) };
         let label = chosen.label.map_or("", |label| &row[label]);
-        let is_strict = !is_labeled || columns.missing == Missing::Error;
-        let why = match (text.trim().is_empty(), is_labeled && label.is_empty()) {
+        let is_strict = columns.missing == Missing::Error;
+        let why = match (is_labeled && is_empty, is_labeled && label.is_empty()) {
             _ if chosen.has_names && repeats(&row, &first) => "that repeat the names",
             (true, _) if is_strict => return Err(TextError::NoText(sheet.line_of(&row))),
             (_, true) if is_strict => return Err(TextError::NoLabel(sheet.line_of(&row))),
@@ -339,8 +369,14 @@ fn table(sheet: &Sheet<'_>, columns: &Columns, is_labeled: bool) -> Result<Raw, 
         .into_iter()
         .chain(sheet.notes.iter().cloned())
         .chain(chosen.notes(&first))
+        .chain(columns.ambiguity(&first, chosen.has_names))
         .chain(left_out);
-    finish(texts, labels, notes.collect())
+    let name = |column: &usize| match &first[*column] {
+        name if chosen.has_names && name.contains(char::is_alphabetic) => name.to_owned(),
+        _ => (column + 1).to_string(),
+    };
+    let head = TableHead { texts: chosen.texts.iter().map(name).collect(), ..TableHead::default() };
+    Ok(Raw { head, ..finish(texts, labels, notes.collect())? })
 }
 
 #[cfg(test)]
@@ -355,6 +391,23 @@ mod tests {
         let Values::Texts(texts) = raw.values else { panic!("texts") };
         let rows = texts.iter().zip(&raw.labels).map(|(text, label)| format!("{text}={label}"));
         Ok(rows.collect::<Vec<_>>().join("|"))
+    }
+
+    #[test]
+    fn a_number_is_a_place_whatever_the_first_row_holds() {
+        let file = "2,a,b\n1,c,d\n";
+        let read = |prefers_names| {
+            let columns = Columns {
+                text: Some("2,3".into()),
+                label: Some("1".into()),
+                prefers_names,
+                ..Columns::default()
+            };
+            parse(file.as_bytes(), FileFormat::Csv, &columns).unwrap().values
+        };
+        assert_eq!(read(false), Values::Texts(vec![format!("a{JOINT}b"), format!("c{JOINT}d")]));
+        assert_eq!(read(true), Values::Texts(vec!["2\nb".into(), "1\nd".into()]));
+        assert_eq!(rows(file, FileFormat::Csv, [Some("2"), Some("1")]).unwrap(), "a=2|c=1");
     }
 
     #[test]

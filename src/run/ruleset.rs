@@ -58,6 +58,8 @@ pub struct Ruleset {
     pub momenta: bool,
     /// With SPSA, only the most senior members vote, as many as a [committee](crate::spsa::committee) has.
     pub capped_voters: bool,
+    /// A column's number is never taken for a name, and the texts of a pair are kept apart.
+    pub numbered_columns: bool,
     /// The rules of the subspace method.
     pub subspace: SubspaceRuleset,
     /// The rules of the sparse method.
@@ -120,6 +122,7 @@ impl Ruleset {
         signed_results: true,
         momenta: true,
         capped_voters: true,
+        numbered_columns: true,
         subspace: SubspaceRuleset {
             aggregator: Rule::selection,
             common_slots: 0,

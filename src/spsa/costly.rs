@@ -57,6 +57,9 @@ const VALIDATION_ROWS_MIN: u32 = 128;
 /// The walk, as a part of the radius. Softmax regression, MLPs and fine-tuning all ended best between 0.4 and 0.8.
 const WALK: f64 = 0.6;
 
+/// A run needs this number of probes for a whole walk, or twice its parameters if that is less.
+const WALK_PROBES: f64 = 4000.0;
+
 /// The walk, as a part of the distance that a run with exact gradients would have come.
 const WALK_OF_DISTANCE: f64 = 0.8;
 
@@ -203,7 +206,10 @@ fn planned(manifest: &Manifest) -> Option<[f64; 2]> {
 /// The first learning rate for a loss with this `radius`. `None` if the run's loss is not costly.
 pub fn first_learning_rate(manifest: &Manifest, radius: f64) -> Option<f64> {
     let [directions, rounds] = planned(manifest)?;
-    Some(WALK * radius * (directions / rounds).sqrt())
+    // The noise of a walk costs the same in any run, but few probes gain little. So their walk is shorter.
+    let enough = WALK_PROBES.min(2.0 * manifest.subspace.parameters as f64);
+    let walk = WALK * radius * (directions * rounds / enough).min(1.0).sqrt();
+    Some(walk * (directions / rounds).sqrt())
 }
 
 /// How far a run has come.

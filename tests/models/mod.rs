@@ -7,3 +7,5 @@ pub(crate) mod device;
 pub(crate) mod hub;
 #[cfg(feature = "language")]
 pub(crate) mod language;
+#[cfg(feature = "language")]
+mod texts;

@@ -60,6 +60,8 @@ def rival(args: argparse.Namespace) -> list[float]:
     from sklearn.preprocessing import StandardScaler
     from transformers import AutoModel, AutoTokenizer
 
+    # Idle threads would spin, and add to the CPU time.
+    torch.set_num_threads(1)
     tokenizer = AutoTokenizer.from_pretrained(args.model, padding_side="right")
     tokenizer.pad_token = tokenizer.pad_token or tokenizer.eos_token
     model = AutoModel.from_pretrained(args.model, dtype=torch.float32)

@@ -129,15 +129,40 @@ pub(super) fn read(path: &Path, look: Look<'_>) -> Result<Vec<Read>, FolderError
 /// What to do with an adapter of another kind.
 const MERGE: &str = "merge it into the model with PEFT (merge_and_unload)";
 
+/// The settings of PEFT that make an adapter more than plain LoRA.
+const UNREAD: [&str; 12] = [
+    "use_dora",
+    "bias",
+    "modules_to_save",
+    "lora_bias",
+    "alora_invocation_tokens",
+    "layer_replication",
+    "trainable_token_indices",
+    "target_parameters",
+    "use_qalora",
+    "arrow_config",
+    "use_bdlora",
+    "fan_in_fan_out",
+];
+
 /// Refuses adapters that are more than plain LoRA.
 fn check(config: &serde_json::Value) -> Result<(), String> {
     let is_set = |key: &&str| match &config[*key] {
         serde_json::Value::Bool(flag) => *flag,
         serde_json::Value::String(text) => text != "none",
         serde_json::Value::Array(all) => !all.is_empty(),
+        serde_json::Value::Object(all) => !all.is_empty(),
         _ => false,
     };
-    let found = ["use_dora", "bias", "modules_to_save", "lora_bias"].iter().find(|key| is_set(key));
+    if let Some(kind) = config["peft_type"].as_str().filter(|kind| *kind != "LORA") {
+        return Err(format!("peft_type is {kind}, but only LORA is read; {MERGE}"));
+    }
+    // The others also change the base model's weights.
+    let is_plain = |start: &&str| ["gaussian", "eva", "orthogonal"].contains(start);
+    if let Some(start) = config["init_lora_weights"].as_str().filter(|start| !is_plain(start)) {
+        return Err(format!("init_lora_weights is {start}, which is not read; {MERGE}"));
+    }
+    let found = UNREAD.iter().find(|key| is_set(key));
     match found {
         Some(key) => Err(format!("{key} is set, which is not read; {MERGE}")),
         None => Ok(()),
@@ -161,10 +186,10 @@ fn scale(config: &serde_json::Value, matrix: &str) -> f64 {
 }
 
 fn peft_config(folder: &Folder, adapters: &[Adapter], rank: usize, base: &str) -> Vec<u8> {
-    let last = |adapter: &Adapter| adapter.name.rsplit('.').next().map(String::from);
-    let mut modules: Vec<String> = adapters.iter().filter_map(last).collect();
-    modules.sort_unstable();
-    modules.dedup();
+    // Shorter names would make PEFT adapt all layers.
+    let modules = Vec::from_iter(
+        adapters.iter().map(|adapter| format!("{}{}", peft_prefix(folder), adapter.name)),
+    );
     let is_decoder = folder.config.is_decoder();
     let config = json!({
         "peft_type": "LORA",
@@ -181,14 +206,18 @@ fn peft_config(folder: &Folder, adapters: &[Adapter], rank: usize, base: &str) -
     format!("{config:#}\n").into_bytes()
 }
 
-fn peft_weights(folder: &Folder, adapters: &[Adapter], rank: usize) -> Vec<u8> {
-    // The model in which PEFT looks for the modules is AutoModelForCausalLM or AutoModel.
-    let prefix = match folder.config.is_decoder() {
+/// What the names of modules begin with in the model in which PEFT looks for them: AutoModelForCausalLM, or AutoModel.
+fn peft_prefix(folder: &Folder) -> &'static str {
+    match folder.config.is_decoder() {
         // The decoder of OPT is a part of its model.
         true if folder.config.model_type == "opt" => "model.decoder.",
         true => "model.",
         false => "",
-    };
+    }
+}
+
+fn peft_weights(folder: &Folder, adapters: &[Adapter], rank: usize) -> Vec<u8> {
+    let prefix = peft_prefix(folder);
     let (mut announced, mut numbers) = (Vec::new(), Vec::new());
     for Adapter { name, down, up, inputs, outputs } in adapters {
         for (part, shape, values) in

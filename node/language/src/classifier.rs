@@ -10,12 +10,18 @@ use rumormill_data::{Dataset, Features, Table, TableHead};
 use rumormill_model::objective::device::Device;
 
 /// How the classifier of an exported folder was trained. It is the content of [`Trained::FILE`].
-#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct Trained {
     /// The settings, as [`LanguageSpec`] writes them.
     pub model: String,
     /// The name of every class.
     pub labels: Vec<String>,
+    /// The columns of the texts, by name or by number from 1.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub text_columns: Vec<String>,
+    /// The token whose logit stands for each class, if a decoder has a new head.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub answer_tokens: Vec<u32>,
 }
 
 impl Trained {

@@ -6,7 +6,7 @@ use super::kernel::Activation;
 
 /// Model types that can be loaded.
 pub const SUPPORTED: &str = "bert, roberta, xlm-roberta, distilbert, modernbert (encoders), llama \
-                             (also SmolLM), mistral, qwen2, qwen3, opt (decoders)";
+                             (also SmolLM and SmolLM2), mistral, qwen2, qwen3, opt (decoders)";
 
 /// The largest allowed width of the residual stream: four times the widest published one. The limit is needed because
 /// the head is allocated before any tensor of the file confirms the width.
@@ -241,6 +241,11 @@ fn encoder(json: &Value, model_type: String) -> Result<Config, String> {
     };
     let activation = activation_of(activation, word(json, activation))?;
     one_of(json, "position_embedding_type", &["absolute"])?;
+    if json.get("is_decoder").and_then(Value::as_bool) == Some(true) {
+        return Err(format!(
+            "is_decoder is true, but a {model_type} model is supported only as an encoder"
+        ));
+    }
     let roberta = model_type.ends_with("roberta");
     let first_position =
         if roberta { (number(json, "pad_token_id", 1.0) as usize).saturating_add(1) } else { 0 };
@@ -404,6 +409,8 @@ fn decoder(json: &Value, model_type: String) -> Result<Config, String> {
     let window = match json.get("sliding_window") {
         // transformers has this default.
         None if model_type == "mistral" => Some(4096),
+        // Its forward pass in transformers has no window.
+        _ if model_type == "llama" => None,
         _ => size(json, "sliding_window").ok(),
     };
     let window = window.filter(|_| !qwen || flag("use_sliding_window") == Some(true));

@@ -6,6 +6,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use super::load::{Core, LanguageError};
 use super::tokenizer::Tokenizer;
 use crate::spec::LanguageTask;
+use rumormill_data::text::JOINT;
 use rumormill_data::{Dataset, Features, Table};
 use rumormill_model::objective::Split;
 
@@ -90,11 +91,12 @@ type Encoded = Vec<(Vec<u32>, bool)>;
 
 fn encode(texts: &[String], tokenizer: &Tokenizer, core: &Core) -> Result<Encoded, String> {
     let tokens = core.tokens;
-    let Some((before, after)) =
-        core.spec.template.as_deref().and_then(|text| text.split_once("{}"))
-    else {
-        return tokenizer.encode(texts, tokens);
-    };
+    let template = core.spec.template.as_deref().and_then(|text| text.split_once("{}"));
+    if core.spec.cuts_texts {
+        return crate::rows::encode(texts, template.unwrap_or_default().into(), tokenizer, tokens);
+    }
+    let texts = &Vec::from_iter(texts.iter().map(|text| text.replace(JOINT, "\n")));
+    let Some((before, after)) = template else { return tokenizer.encode(texts, tokens) };
     if !core.config.is_decoder() {
         let filled: Vec<String> =
             texts.iter().map(|text| format!("{before}{text}{after}")).collect();
@@ -117,6 +119,8 @@ pub(super) struct Texts {
     pub(super) test: Tokens,
     /// Whether the training rows are not those of the dataset: blocks of running text, or answers of the model.
     pub(super) has_own_rows: bool,
+    /// The share of the training rows' tokens that stand for something unknown.
+    pub(super) unknown_share: f64,
     pub(super) cache: HiddenCache,
 }
 
@@ -144,14 +148,18 @@ impl Texts {
         let (train, test) = (tokens(&dataset.train)?, tokens(&dataset.test)?);
         let cache = HiddenCache::new(&train, &test, dataset.classes);
         let has_own_rows = core.spec.task == LanguageTask::Causal && core.is_running_text();
-        Ok(Texts { train, test, has_own_rows, cache })
+        let all = || train.sequences.iter().flatten();
+        let unknown =
+            tokenizer.unknown().map_or(0, |unknown| all().filter(|id| **id == unknown).count());
+        let unknown_share = unknown as f64 / all().count().max(1) as f64;
+        Ok(Texts { train, test, has_own_rows, unknown_share, cache })
     }
 
     /// Training rows that are not those of a dataset.
     pub(super) fn from_tokens(train: Tokens) -> Texts {
         let test = Tokens::default();
         let cache = HiddenCache::new(&train, &test, 1);
-        Texts { train, test, has_own_rows: true, cache }
+        Texts { train, test, has_own_rows: true, unknown_share: 0.0, cache }
     }
 
     /// The same texts with false training labels: class `c` is labeled `C − 1 − c`.
@@ -161,7 +169,7 @@ impl Texts {
         train.labels.iter_mut().for_each(|label| *label = last.saturating_sub(*label));
         let test = self.test.clone();
         let cache = HiddenCache::new(&train, &test, classes);
-        Texts { train, test, has_own_rows: self.has_own_rows, cache }
+        Texts { train, test, cache, ..*self }
     }
 }
 

@@ -88,6 +88,8 @@ impl NewHead {
         let numbered = || labels.iter().enumerate();
         let names = numbered().map(|(class, label)| (class.to_string(), json!(label))).collect();
         let numbers = numbered().map(|(class, label)| (label.clone(), json!(class))).collect();
+        // With some values, pipelines would apply a sigmoid.
+        config.remove("problem_type");
         config.insert("id2label".into(), Value::Object(names));
         config.insert("label2id".into(), Value::Object(numbers));
         config.insert("architectures".into(), json!(["MeanClassifier"]));
@@ -187,6 +189,11 @@ pub fn export(
     let adapters: Vec<String> = state.layout().tensors().iter().filter_map(of_adapter).collect();
     for name in adapters {
         plan_merge(&name, &mut all);
+    }
+    let recipe = Recipe::new(&folder.config);
+    if recipe.output == Some(recipe.words) {
+        // Some tied models store a copy. transformers would untie it from a trained embedding.
+        all.remove("lm_head.weight");
     }
     // Python's libraries require the file's format.
     let mut about = BTreeMap::from([("format".to_owned(), "pt".to_owned())]);

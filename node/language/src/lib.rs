@@ -74,6 +74,7 @@ mod packed;
 mod recipe;
 mod reward;
 mod rotary;
+mod rows;
 #[cfg(test)]
 mod tests;
 mod tokenizer;

@@ -121,11 +121,12 @@ impl Core {
         spec: &LanguageSpec,
         dataset: &Dataset,
         device: Device,
+        choice: Answers,
     ) -> Result<Core, LanguageError> {
         let config = folder.config.clone();
         let tokens = tokens(&config, spec)?;
         check(&config, spec, dataset)?;
-        let words = words(spec, dataset, &config)?;
+        let (mut prototypes, answers) = chosen_labels(folder, spec, dataset, choice)?;
         let origin = HeadOrigin::find(folder, spec, dataset);
         let mut entries = entries(folder, spec, dataset.classes, &origin)?;
         let pattern = pattern(spec)?;
@@ -228,7 +229,6 @@ impl Core {
             hasher.update(template.source().as_bytes());
         }
         let depth = trained.iter().map(|name| model::layer_of(&config, name)).min().unwrap_or(0);
-        let (mut prototypes, answers) = labels(folder, tokens, &words)?;
         if origin == HeadOrigin::Folder {
             // The folder's classifier contains them.
             prototypes.clear();
@@ -488,7 +488,7 @@ fn labels(folder: &Folder, tokens: usize, words: &[String]) -> Result<Labels, La
             return Err(LanguageError::Setting {
                 setting: "--labels",
                 problem: format!(
-                    "gives the words {:?} and {:?}, which begin with the same token; choose others",
+                    "must give each class a word that begins with a token of its own, but {:?} and {:?} begin with the same token",
                     words[other], words[index]
                 ),
             });
@@ -497,12 +497,39 @@ fn labels(folder: &Folder, tokens: usize, words: &[String]) -> Result<Labels, La
     Ok((Vec::new(), answers))
 }
 
+/// Which tokens a decoder may answer with.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Answers {
+    /// The first tokens of the labels' words, which mean something to the model.
+    Words,
+    /// Rare tokens, if the user gave no words and the labels have no different first tokens. A new head needs no meaning.
+    Any,
+}
+
+fn chosen_labels(
+    folder: &Folder,
+    spec: &LanguageSpec,
+    dataset: &Dataset,
+    choice: Answers,
+) -> Result<Labels, LanguageError> {
+    let tokens = tokens(&folder.config, spec)?;
+    match words(spec, dataset, &folder.config).and_then(|words| labels(folder, tokens, &words)) {
+        Err(error)
+            if choice == Answers::Any && folder.config.is_decoder() && spec.labels.is_empty() =>
+        {
+            let rare = folder.tokenizer.rare_tokens();
+            Ok((Vec::new(), rare.get(..dataset.classes).ok_or(error)?.to_vec()))
+        }
+        labels => labels,
+    }
+}
+
 /// The token with which a decoder answers for each class.
 pub(super) fn answers(
     folder: &Folder,
     spec: &LanguageSpec,
     dataset: &Dataset,
+    choice: Answers,
 ) -> Result<Vec<u32>, LanguageError> {
-    let words = words(spec, dataset, &folder.config)?;
-    Ok(labels(folder, tokens(&folder.config, spec)?, &words)?.1)
+    Ok(chosen_labels(folder, spec, dataset, choice)?.1)
 }

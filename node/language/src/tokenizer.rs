@@ -116,6 +116,47 @@ impl Tokenizer {
         }
     }
 
+    /// All tokens of each text, with the model's marks. Each has the byte at which it ends in the text, and a mark has 0.
+    ///
+    /// # Errors
+    /// As for [`Tokenizer::continuations`].
+    pub(crate) fn with_ends(&self, texts: &[&str]) -> Result<Vec<Vec<(u32, usize)>>, String> {
+        match self {
+            Tokenizer::Hub(hub, vocabulary) => {
+                let mut hub = hub.clone();
+                hub.with_truncation(None).map_err(|error| error.to_string())?;
+                let encoded =
+                    hub.encode_batch(texts.to_vec(), true).map_err(|error| error.to_string())?;
+                let with_ends = |encoding: &tokenizers::Encoding| {
+                    let ends = encoding.get_offsets().iter().map(|(_, end)| *end);
+                    Ok(embedded(&hub, encoding, *vocabulary)?.into_iter().zip(ends).collect())
+                };
+                encoded.iter().map(with_ends).collect()
+            }
+            Tokenizer::Scored(scored) => {
+                Ok(texts.iter().map(|text| scored.with_ends(text)).collect())
+            }
+        }
+    }
+
+    /// The token that stands for all that the tokenizer does not know, if it has one.
+    pub(crate) fn unknown(&self) -> Option<u32> {
+        let Tokenizer::Hub(hub, _) = self else { return None };
+        ["[UNK]", "<unk>"].into_iter().find_map(|name| hub.token_to_id(name))
+    }
+
+    /// Its tokens of text from the last one on, and so about the rarest first.
+    pub(crate) fn rare_tokens(&self) -> Vec<u32> {
+        match self {
+            Tokenizer::Hub(hub, vocabulary) => {
+                let marks = hub.get_added_tokens_decoder();
+                let known = hub.get_vocab_size(false).min(*vocabulary) as u32;
+                (0..known).rev().filter(|id| !marks.contains_key(id)).collect()
+            }
+            Tokenizer::Scored(scored) => (BYTES..scored.tokens.len() as u32).rev().collect(),
+        }
+    }
+
     /// The tokens of texts that continue other texts.
     ///
     /// # Errors
@@ -307,6 +348,20 @@ pub(super) fn marked_spaces(is_prefixed: bool) -> [Value; 2] {
 }
 
 impl Scored {
+    fn with_ends(&self, text: &str) -> Vec<(u32, usize)> {
+        // The space before the text is no part of it.
+        let mut len = 0;
+        let with_end = |id: u32| {
+            len += match id {
+                ..BYTES => 0,
+                _ if id < BYTES + 256 => 1,
+                _ => self.tokens[id as usize].len(),
+            };
+            (id, len.saturating_sub(1))
+        };
+        self.encode(text).into_iter().map(with_end).collect()
+    }
+
     /// The same tokenizer as a `tokenizer.json`: merges of pairs, those with the best score first. Spaces are written as
     /// `▁` there.
     pub fn to_json(&self) -> Value {

@@ -13,11 +13,11 @@ LOOP = [sys.executable, LOOP_FILE]
 NODE = "--no-page --no-mdns --listen 127.0.0.1:0"
 
 
-def start(line, *script, **variables):
+def start(line, *script, extra=(), **variables):
     # The script's Python needs no package.
     env = {name: value for name, value in os.environ.items() if name != "PYTHONPATH"} | variables
     pipes = {"stdin": subprocess.DEVNULL, "stdout": subprocess.PIPE, "stderr": subprocess.PIPE}
-    command = [binary(), *line.split(), *(["--"] * bool(script)), *script]
+    command = [binary(), *line.split(), *extra, *(["--"] * bool(script)), *script]
     return subprocess.Popen(command, env=env, text=True, start_new_session=True, **pipes)
 
 

@@ -56,3 +56,13 @@ def test_a_loss_that_is_now_and_then_not_finite_costs_only_those_probes(capsys):
     rumormill.local(model, loss, **SPSA)
     assert np.mean((X @ model["weight"]).argmax(1) == LABELS) > 0.8
     assert "the loss rose" not in capsys.readouterr().err
+
+
+def test_a_row_whose_loss_is_always_nan_is_named(capsys):
+    model = {"weight": np.zeros(8)}
+
+    def loss(rows):
+        return np.mean(np.where(rows == 301, np.nan, (X[rows] @ model["weight"] - LABELS[rows]) ** 2))
+
+    rumormill.local(model, loss, **SPSA | {"rounds": 400})
+    assert capsys.readouterr().err.count("not finite for row 301 ") == 1

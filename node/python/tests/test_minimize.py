@@ -337,3 +337,12 @@ def test_page_and_metrics_have_the_value_and_the_calls_and_a_stopped_run_goes_on
     assert "its command after --" in anna.run(f"share {flags}", 1)
     page = anna.start(f"share {flags} -- python pig.py").line("watch it at").split()[-1]
     assert until(lambda: json.loads(get("view.json"))["points"])[0]["calls"] >= calls
+
+
+@pytest.mark.parametrize("sigma", [1, [0.001, 1, 1000]])
+def test_parameters_of_unlike_sizes_are_found_or_named_as_still_moving(sigma, capsys):
+    def misfit(x):
+        return float((((x - [0.002, 3, 4000]) / [0.001, 1, 1000]) ** 2).sum())
+
+    result = rumormill.minimize(misfit, np.array([0.001, 1, 1000]), sigma=sigma, evaluations=2000, workers=1, no_page=True)
+    assert ("still moving" in capsys.readouterr().err) == (result.fun > 1e-3) == (sigma == 1)

@@ -11,6 +11,7 @@ mod result;
 mod scratch;
 mod start;
 mod tally;
+mod trail;
 mod trial;
 
 use std::sync::{Arc, OnceLock};

@@ -13,7 +13,9 @@ use tracing::warn;
 
 use super::pool::{Dropped, Pool};
 use super::result::{self, Comparison, mean};
+use super::start::name_of;
 use super::tally::Tally;
+use super::trail::Trail;
 use super::{Parent, Start};
 
 /// The first round should begin soon, so the base model is measured with at most this number of seeds until the run's end.
@@ -32,6 +34,7 @@ pub struct Function {
     /// The model at the point with which its callback has ended the run.
     accepted: OnceLock<State>,
     tally: Mutex<Tally>,
+    trail: Mutex<Trail>,
     calls: AtomicU64,
     /// The values of the first and the last models, by their hashes and by seed.
     pub(super) values: Mutex<BTreeMap<[u8; 32], Answers>>,
@@ -48,6 +51,7 @@ impl Function {
             parent: parent.map(Mutex::new),
             accepted: OnceLock::new(),
             tally: Mutex::default(),
+            trail: Mutex::default(),
             calls: AtomicU64::default(),
             values: Mutex::default(),
             was_compared: AtomicBool::default(),
@@ -149,6 +153,23 @@ impl BlackBoxObjective {
         comparison == Comparison::Worse
     }
 
+    /// Names the parameters that were still on their way at the end.
+    fn warn_of_moving(&self, function: &Function, state: &State) {
+        let sigmas = Vec::from_iter(self.domain.axes().iter().map(|axis| axis.sigma));
+        let moving =
+            std::mem::take(&mut *function.trail.lock()).moving(&self.domain.point(state), &sigmas);
+        if !moving.is_empty() {
+            let tensors = self.tensors();
+            let moves = listed(moving.iter().map(|(at, way)| {
+                format!("{} by {:.0} sigmas", name_of(&tensors, *at), way.abs() / sigmas[*at])
+            }));
+            warn!(
+                "parameters were still moving when the run ended, so this may not be the minimum. In its second half, it has moved \
+                 {moves}; give each parameter a sigma near the distance that it may have to go"
+            );
+        }
+    }
+
     /// Gives the result to Python, or prints it.
     fn tell(&self, function: &Function, state: &State) {
         let (point, tensors) = (self.domain.point(state), state.layout().named_tensors());
@@ -184,6 +205,7 @@ impl Objective for BlackBoxObjective {
 
     fn note_round(&self, round: u64, point: &[f64]) {
         let Some(function) = &self.function else { return };
+        function.trail.lock().note(round, point);
         let recent = function.tally.lock().recent();
         let Some(parent) = &function.parent else { return };
         if parent.lock().is_accepted(round, point, recent) {
@@ -234,6 +256,9 @@ impl Objective for BlackBoxObjective {
         function.tally.lock().conclude();
         let start = || self.is_worse_than_start(state).then(|| self.base.clone());
         let other = function.accepted.get().cloned().or_else(start);
+        if other.is_none() {
+            self.warn_of_moving(function, state);
+        }
         self.tell(function, other.as_ref().unwrap_or(state));
         other
     }

@@ -101,6 +101,13 @@ pub(crate) fn read(path: &Path, format: Option<Format>) -> Result<Topology> {
         );
     }
     let bytes = std::fs::read(path).with_context(name)?;
+    anyhow::ensure!(
+        !(bytes.starts_with(b"\x93NUMPY")
+            || path.extension().is_some_and(|suffix| suffix == "npz")),
+        "topology {} is a NumPy file (.npy or .npz), which is not read; write its adjacency matrix as an edge list: \
+         numpy.savetxt(\"graph.txt\", numpy.argwhere(numpy.triu(matrix, 1)), fmt=\"%d\")",
+        path.display()
+    );
     let text = rumormill::data::decode(&bytes)
         .map_err(|problem| anyhow::anyhow!("topology {}: {problem}", path.display()))?;
     let format = format.or_else(|| Format::from_path_suffix(&path.to_string_lossy()));

@@ -5,10 +5,10 @@ use std::sync::Arc;
 
 use anyhow::Result;
 use rumormill::aggregation::Rule;
-use rumormill::data::Dataset;
 use rumormill::data::founders::Founder;
 use rumormill::data::schema::Outline;
 use rumormill::data::shard::Shards;
+use rumormill::data::{Dataset, SCORES};
 use rumormill::model::objective::{ModelSpec, language};
 use rumormill::run::manifest::{Admission, MethodKind, Width};
 use rumormill::subspace::learning_rate::{LocalStepsChoice, StepChoice};
@@ -257,8 +257,7 @@ impl RunDescription {
             }
             (None, model @ ModelSpec::Regression { .. }, _) => Ok(model.clone()),
             (None, model, None) => Ok(model.clone()),
-            (Some(_), ..) => Err(usage(
-                "--task regression is for tables of numbers; leave --weights out")),
+            (Some(_), ..) => Err(usage(format!("--task regression is for tables of numbers; {SCORES}, and leave --task out"))),
             (None, model, Some(TaskName::Regression)) => Err(usage(format!(
                 "--task regression has the models linear and mlp:H, not {model}"
             )))

@@ -5,7 +5,6 @@ use std::path::Path;
 use anyhow::Result;
 use rumormill::data::Dataset;
 use rumormill::model::objective::Evaluation;
-use rumormill::model::objective::ModelSpec;
 use rumormill::model::params::State;
 use serde_json::json;
 
@@ -29,9 +28,11 @@ pub(crate) fn export_folder(
     state: &State,
     members: Option<String>,
 ) -> Result<()> {
-    if let ModelSpec::Language(spec) = file.run.model.parse()? {
+    // Without the feature, no such model has been loaded.
+    #[cfg(feature = "language")]
+    if let rumormill::model::objective::ModelSpec::Language(spec) = file.run.model.parse()? {
         let weights = file.node.inputs.weights.as_deref();
-        crate::prepare::language::export(weights, &spec, dataset, state, folder)?;
+        super::language_export::export(weights, &spec, dataset, state, folder)?;
         return members
             .map_or(Ok(()), |json| write_atomically(&folder.join(members::FILE_NAME), json));
     }

@@ -6,6 +6,8 @@ pub(crate) mod command_line;
 pub(crate) mod earlier_model;
 pub(crate) mod export;
 pub(crate) mod gain;
+#[cfg(feature = "language")]
+mod language_export;
 mod last_lines;
 pub(crate) mod node;
 pub(crate) mod options;

@@ -11,13 +11,13 @@ use rumormill::run::failure::Failure;
 use rumormill::sparse::settings::ENDLESS_STEPS;
 
 use crate::black_box::PARAMETERS_NAME;
+use crate::config::busy::busy;
 use crate::config::run_file::RunFile;
 use crate::daemon::compute::{FinalModel, OnModel};
 use crate::daemon::report::measure::Measure;
 use crate::launch::export::describe;
 use crate::launch::export::export_folder;
 use crate::member::directory::home;
-use crate::config::busy::busy;
 use crate::prepare::language::folder_bytes;
 use crate::storage::file::write_atomically;
 use crate::storage::models::{About, MODEL, RunFolder, kept};

@@ -56,6 +56,7 @@ impl Fingerprint {
         let values = Vec::from_iter(values.filter(|value| value.is_finite()));
         objective.works()?;
         if !at_base.is_finite() {
+            objective.search_spoiled(&base.to_weights(), &rows);
             return Err(Error::NotFinite);
         }
         let extreme = |pick: fn(f64, f64) -> f64| values.iter().copied().fold(at_base, pick);

@@ -10,6 +10,7 @@ use rumormill::model::params::{End, State, TensorSpec};
 
 use super::function::Loss;
 use crate::error::{Error, panic_message};
+use crate::program::spoiled::SpoiledRows;
 
 /// The most rows in one call of the loss, and in an evaluation of the model.
 pub(crate) const CALL_ROWS_MAX: usize = 64;
@@ -28,6 +29,7 @@ pub struct LossObjective {
     pub(crate) rows: usize,
     /// The most calls at a time.
     threads: usize,
+    spoiled: SpoiledRows,
     /// Why the loss is not called any more.
     ended: Arc<OnceLock<Error>>,
 }
@@ -77,6 +79,7 @@ impl LossObjective {
             initial_weights: weights,
             rows,
             threads: 1,
+            spoiled: SpoiledRows::default(),
             ended: Arc::default(),
         })
     }
@@ -104,6 +107,14 @@ impl LossObjective {
             }
         }
         mean
+    }
+
+    /// Looks for the row that has spoiled the loss of these `rows`.
+    pub(super) fn search_spoiled(&self, weights: &[f32], rows: &[usize]) {
+        let loss = |rows: &[u32]| {
+            self.mean(weights, &Vec::from_iter(rows.iter().map(|row| *row as usize)))
+        };
+        self.spoiled.search(&Vec::from_iter(rows.iter().map(|row| *row as u32)), loss);
     }
 
     /// At most this number of rows, spread evenly from the first to the last.
@@ -160,7 +171,12 @@ impl Objective for LossObjective {
             }
             work(left);
         });
-        losses.into_iter().map(|loss| loss.into_inner().unwrap_or(f64::NAN)).collect()
+        let losses =
+            Vec::from_iter(losses.into_iter().map(|loss| loss.into_inner().unwrap_or(f64::NAN)));
+        if !losses.iter().any(|loss| loss.is_finite()) {
+            self.search_spoiled(&state.to_weights(), &rows);
+        }
+        losses
     }
 
     fn grads(&self, _: &State, _: &[u32], _: &mut [f32], _: &mut Scratch) -> f64 {

@@ -15,11 +15,11 @@ use rumormill::subspace::black_box::noise::NOISE_MAX;
 use crate::black_box::{
     BlackBoxObjective, Findings, Function, Parent, Pool, Start, Workers, differ,
 };
+use crate::config::busy::busy;
 use crate::config::inputs::Inputs;
 use crate::config::run_file::RunFile;
 use crate::console::{refuse_if, usage};
 use crate::description::RunDescription;
-use crate::config::busy::busy;
 use crate::prepare::prepared::{Loaded, Prepared, cores};
 use crate::prepare::program::{dataset, read_base};
 use crate::prepare::task::TrainingTask;

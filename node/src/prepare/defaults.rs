@@ -6,7 +6,7 @@ use anyhow::{Result, bail};
 use rumormill::data::schema::Schema;
 use rumormill::data::shard::Shards;
 use rumormill::data::source::DIGITS;
-use rumormill::data::{Dataset, Features};
+use rumormill::data::{Dataset, Features, SCORES, excerpt};
 use rumormill::model::cross_validation::{Clipping, SMALL_TABLE, choose, choose_for};
 use rumormill::model::direction::{PAGE_SLOTS, different_slots};
 use rumormill::model::objective::language::{Head, LanguageTask};
@@ -15,7 +15,7 @@ use rumormill::run::manifest::MethodKind;
 use rumormill::subspace::learning_rate::StepChoice;
 
 use crate::config::gradient::GradientChoice;
-use crate::description::RunDescription;
+use crate::description::{RunDescription, TaskName};
 use crate::loss::CALL_ROWS_MAX;
 use crate::prepare::language::folder_bytes;
 use crate::prepare::prepared::{Loaded, Prepared};
@@ -53,6 +53,9 @@ pub(super) fn model(
             if lacks_words && (spec.task, spec.head) == (LanguageTask::Classify, Head::Both) {
                 spec.head = Head::Linear;
             }
+            let has_end = spec.template.as_ref().is_some_and(|template| !template.ends_with("{}"));
+            let has_pairs = asked.inputs.text_column.is_some() && dataset.head.texts.len() > 1;
+            spec.cuts_texts = has_end || has_pairs;
             (ModelSpec::Language(spec), None)
         }
         _ if is_chosen(asked) && !matches!(dataset.train.features, Features::Text(_)) => {
@@ -104,22 +107,74 @@ const ROWS_PER_CLASS_MIN: usize = 5;
 
 /// Asks whether the labels are meant as classes, unless the user has chosen a model.
 pub(super) fn question_classes(asked: &RunDescription, dataset: &Dataset) -> Result<()> {
-    let (classes, rows) = (dataset.classes, dataset.train.rows() + dataset.test.rows());
+    question_texts(asked, dataset)?;
+    question_tags(dataset)?;
+    let classes = dataset.classes;
+    let rows = dataset.train.rows() + dataset.test.rows();
     let are_numbers = dataset.class_names.iter().all(|class| class.parse::<f64>().is_ok());
     if classes <= NUMBERED_CLASSES_MAX || !are_numbers || asked.from.is_some() {
+        return Ok(());
+    }
+    if asked.inputs.weights.is_some() {
+        say!(
+            "warning: the labels of {} are {classes} different numbers, but {SCORES}",
+            dataset.name
+        );
         return Ok(());
     }
     let question = format!(
         "the labels of {} are {classes} different numbers in {rows} rows: did you mean --task regression?",
         dataset.name
     );
-    if rows < ROWS_PER_CLASS_MIN * classes
-        && asked.model.is_none()
-        && asked.inputs.weights.is_none()
-    {
+    if rows < ROWS_PER_CLASS_MIN * classes && asked.model.is_none() {
         bail!("{question} If they are classes, name a model, such as --model softmax");
     }
     say!("warning: {question}");
+    Ok(())
+}
+
+/// Refuses a file of fastText, unless the user wants it read as running text.
+fn question_texts(asked: &RunDescription, dataset: &Dataset) -> Result<()> {
+    let Features::Text(rows) = &dataset.train.features else { return Ok(()) };
+    let mut lines =
+        rows.iter().take(8).flat_map(|row| row.lines()).filter(|line| !line.trim().is_empty());
+    if dataset.classes == 1
+        && asked.task != Some(TaskName::Language(LanguageTask::Causal))
+        && lines.all(|line| line.contains("__label__"))
+    {
+        bail!(
+            "{} has the labels of fastText, which are not read. With one at the start of each line, this makes a table for --data: \
+             sed -E 's/\"/\"\"/g; s/^__label__([^ ]+) +(.*)/\"\\2\",\\1/' FILE > rows.csv",
+            dataset.name
+        );
+    }
+    Ok(())
+}
+
+/// Refuses lists of labels, and warns of labels that may be such. Each combination would be a class of its own.
+fn question_tags(dataset: &Dataset) -> Result<()> {
+    const REMEDY: &str = "a row has one class, so give each tag a column of yes and no, and train a run for each with --label-column";
+    let names = &dataset.class_names;
+    let is_list = |name: &&String| {
+        serde_json::from_str::<Vec<serde_json::Value>>(&name.replace('\'', "\""))
+            .is_ok_and(|tags| tags.len() > 1)
+    };
+    if let Some(list) = names.iter().find(is_list) {
+        bail!("rows of {} have several labels, such as {}; {REMEDY}", dataset.name, excerpt(list));
+    }
+    let is_combination = |name: &&String| {
+        let tags = Vec::from_iter(name.split([',', ';', '|']).map(str::trim));
+        tags.len() > 1
+            && tags.iter().all(|tag| {
+                tag.contains(char::is_alphabetic) && names.iter().any(|other| other == tag)
+            })
+    };
+    if let Some(both) = names.iter().find(is_combination) {
+        say!(
+            "warning: the label {:?} is a class of its own, although its parts are labels, too; {REMEDY}",
+            excerpt(both)
+        );
+    }
     Ok(())
 }
 

@@ -10,8 +10,8 @@ use rumormill::model::objective::{ModelSpec, Objective, TableModel};
 use rumormill::model::params::State;
 use rumormill::run::manifest::DataMode;
 
-use crate::config::run_file::RunFile;
 use crate::config::busy::busy;
+use crate::config::run_file::RunFile;
 use crate::prepare::prepared::{Loaded, Prepared, model};
 use crate::prepare::task::TrainingTask;
 

@@ -23,12 +23,12 @@ use rumormill::subspace::calibrate::{RangeTest, TRIALS, scales};
 use rumormill::subspace::learning_rate::{LocalStepsChoice, StepChoice};
 use rumormill::subspace::projected_gradient::Gradient;
 
+use crate::config::busy::busy;
 use crate::config::gradient::GradientChoice;
 use crate::config::look::look;
 use crate::console::{refuse_if, usage};
 use crate::description::{Faults, RunDescription};
 use crate::loss::{Loss, LossObjective};
-use crate::config::busy::busy;
 use crate::prepare::defaults::{self, Length};
 use crate::prepare::lab::fits;
 use crate::prepare::prepared::{EVALUATION_SHARE, Loaded, Prepared, cores, model, round_s};

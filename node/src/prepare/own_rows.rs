@@ -16,10 +16,10 @@ use rumormill::model::objective::Evaluation;
 use rumormill::sparse::judge::COMPARED_MIN;
 use serde::{Deserialize, Serialize};
 
+use crate::config::busy::busy;
 use crate::config::inputs::Inputs;
 use crate::config::look::look;
 use crate::description::{FoundersRows, RunDescription};
-use crate::config::busy::busy;
 use crate::prepare::prepared::{Prepared, model};
 use crate::prepare::task::TrainingTask;
 

@@ -15,8 +15,8 @@ use rumormill::run::manifest::{Manifest, PROBES};
 use rumormill::sparse::update::SENDERS_MAX;
 use rumormill::spsa::size::LinkTimes;
 
-use crate::config::inputs::Inputs;
 use crate::config::busy::busy;
+use crate::config::inputs::Inputs;
 use crate::prepare::spsa_cost::SpsaCost;
 use crate::prepare::task::TrainingTask;
 

@@ -12,11 +12,11 @@ use rumormill::model::objective::{ModelSpec, Objective};
 use rumormill::model::params::{Layout, State, TensorSpec};
 use rumormill::run::manifest::{Manifest, MethodKind};
 
+use crate::config::busy::busy;
 use crate::config::gradient::GradientChoice;
 use crate::config::inputs::Inputs;
 use crate::config::run_file::RunFile;
 use crate::description::RunDescription;
-use crate::config::busy::busy;
 use crate::prepare::prepared::Loaded;
 use crate::prepare::task::TrainingTask;
 use crate::program::message::Description;

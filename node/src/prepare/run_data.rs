@@ -2,15 +2,16 @@
 
 use std::path::Path;
 
-use anyhow::{Result, ensure};
+use anyhow::{Context, Result, ensure};
 use rumormill::data::Dataset;
+use rumormill::data::cells::canonical;
 use rumormill::data::file::Found;
 use rumormill::data::kind::DecimalMark;
 use rumormill::data::source::{DataFormat, DataSource};
 
+use crate::config::busy::busy;
 use crate::config::look::{look_for, look_past_delta_log};
 use crate::config::run_file::RunFile;
-use crate::config::busy::busy;
 
 /// A node's data are not those of its run.
 #[derive(Debug, thiserror::Error)]
@@ -47,20 +48,43 @@ impl RunFile {
     /// # Errors
     /// It cannot be read, or does not fit the run's data.
     pub fn other_data(&self, data: &str, format: Option<DataFormat>) -> Result<Dataset> {
-        let Reading { source: ours, look } = self.read_data()?.1;
+        let (own, Reading { source: ours, look }) = self.read_data()?;
         let source = match Path::new(data).is_file() {
             true => DataSource { test: Some(data.into()), format: format.or(ours.format), ..ours },
             false => DataSource { data: data.into(), test: None, format, ..ours },
         };
-        self.read_by(&Reading { source, look })
+        let mut other = self.read_by(&Reading { source, look })?;
+        let trained = other.train.labels.iter().max().map_or(0, |last| usize::from(*last) + 1);
+        if other.class_names.get(..trained) == own.class_names.get(..trained)
+            && other.class_names != own.class_names
+        {
+            // The classes after those of the training rows come from each file's own test rows.
+            for label in &mut other.test.labels {
+                let name = &other.class_names[usize::from(*label)];
+                let class =
+                    own.class_names.iter().position(|class| canonical(class) == canonical(name));
+                *label = class.with_context(|| {
+                    format!("{data}: the model does not know the label {name:?}; `rumormill predict` counts such rows as wrong")
+                })? as u16;
+            }
+            other.classes = own.classes;
+            other.class_names = own.class_names;
+        }
+        Ok(other)
     }
 
     /// Loads the dataset whose hash the manifest has. Also returns the reading that gives it.
     pub(super) fn read_data(&self) -> Result<(Dataset, Reading)> {
-        let source = self.node.inputs.source(&self.run.model.parse()?);
+        let mut source = self.node.inputs.source(&self.run.model.parse()?);
+        source.columns.prefers_names = !self.run.ruleset().numbered_columns;
         let present = Reading { source, look: look_for(&self.run) };
         self.read_checked(present.clone()).or_else(|error| {
-            let mut earlier = self.earlier_readings(&present, &error).into_iter();
+            // A run that continues an earlier one has newer rules than its rows.
+            let mut named = present.clone();
+            named.source.columns.prefers_names = true;
+            let is_other = self.run.continues.is_some() && self.run.schema.is_none();
+            let others = self.earlier_readings(&named, &error);
+            let mut earlier = is_other.then_some(named).into_iter().chain(others);
             let (dataset, reading) =
                 earlier.find_map(|reading| self.read_checked(reading).ok()).ok_or(error)?;
             if reading.source.columns.is_one_table {

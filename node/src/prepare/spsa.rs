@@ -12,9 +12,9 @@ use rumormill::spsa::row_parts;
 use rumormill::spsa::size::{self, RoundPlan};
 use rumormill::spsa::width::Trials;
 
+use crate::config::busy::busy;
 use crate::console::refuse_if;
 use crate::description::RunDescription;
-use crate::config::busy::busy;
 use crate::prepare::defaults::{ENDLESS, LANGUAGE_S};
 use crate::prepare::prepared::Prepared;
 

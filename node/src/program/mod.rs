@@ -11,6 +11,7 @@ mod objective;
 pub(crate) mod process;
 pub(crate) mod python;
 mod session;
+pub(crate) mod spoiled;
 
 use std::str::FromStr;
 use std::sync::{Arc, OnceLock};

@@ -12,6 +12,7 @@ use rumormill::run::manifest::Manifest;
 use super::Session;
 use super::message::{Query, Reply};
 use super::session::ModelPoint;
+use super::spoiled::SpoiledRows;
 
 /// Minibatches of held-out rows that are evaluated while the model trains.
 const SAMPLE_BATCHES: usize = 4;
@@ -30,6 +31,7 @@ pub struct ProgramObjective {
     seeds_steps: bool,
     /// The last evaluations, by the hash of model and rows. All nodes of a process ask for the same ones.
     known: Mutex<VecDeque<(blake3::Hash, Reply)>>,
+    spoiled: SpoiledRows,
 }
 
 impl ProgramObjective {
@@ -40,7 +42,14 @@ impl ProgramObjective {
         run: &Manifest,
     ) -> ProgramObjective {
         let (batch, seeds_steps) = (run.batch.max(1) as usize, run.ruleset().step_seeds);
-        ProgramObjective { tensors, session, batch, seeds_steps, known: Mutex::default() }
+        ProgramObjective {
+            tensors,
+            session,
+            batch,
+            seeds_steps,
+            known: Mutex::default(),
+            spoiled: SpoiledRows::default(),
+        }
     }
 
     /// [`Objective::failure`] as an error.
@@ -53,6 +62,16 @@ impl ProgramObjective {
             .as_ref()
             .map(|session| session.ask(question, parameters, out))
             .unwrap_or_default()
+    }
+
+    /// Looks for the row that has spoiled a `batch` of training rows.
+    fn search_spoiled(&self, state: &State, batch: &[u32]) {
+        let point = ModelPoint { state, end: None };
+        if self.failure().is_none() {
+            self.spoiled.search(batch, |rows| {
+                self.ask(Query::Loss { rows, seed: 0 }, point, &mut []).loss.unwrap_or(f64::NAN)
+            });
+        }
     }
 
     /// The means over any number of rows.
@@ -127,12 +146,20 @@ impl Objective for ProgramObjective {
     ) -> Vec<f64> {
         let question = Query::Loss { rows: batch, seed: seed(batch, scratch) };
         let loss = |&end| self.ask(question, ModelPoint { state, end }, &mut []).loss;
-        ends.iter().map(|end| loss(end).unwrap_or(f64::NAN)).collect()
+        let losses = Vec::from_iter(ends.iter().map(|end| loss(end).unwrap_or(f64::NAN)));
+        if !losses.iter().any(|loss| loss.is_finite()) {
+            self.search_spoiled(state, batch);
+        }
+        losses
     }
 
     fn grads(&self, state: &State, batch: &[u32], out: &mut [f32], scratch: &mut Scratch) -> f64 {
         let question = Query::Gradient { rows: batch, seed: seed(batch, scratch) };
-        self.ask(question, ModelPoint { state, end: None }, out).loss.unwrap_or(f64::NAN)
+        let loss = self.ask(question, ModelPoint { state, end: None }, out).loss;
+        if loss.is_none() {
+            self.search_spoiled(state, batch);
+        }
+        loss.unwrap_or(f64::NAN)
     }
 
     fn quality(&self, state: &State, split: Split, _: &mut Scratch) -> Evaluation {

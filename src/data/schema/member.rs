@@ -25,6 +25,7 @@ impl Schema {
         test: Option<Raw>,
     ) -> Result<Dataset, AssembleError> {
         let mut notes = train.notes.clone();
+        let texts = train.head.texts.clone();
         let class_names = Vec::from_iter(self.classes.iter().map(|(name, _)| name.clone()));
         let train = self.with_known_classes(train, &class_names, &mut notes)?;
         let (train, test) = match test {
@@ -74,7 +75,7 @@ impl Schema {
             columns: if is_compact { Vec::new() } else { columns },
             target,
             logit_offsets: self.logit_offsets(&train.labels),
-            head: self.outline.head.clone(),
+            head: crate::TableHead { texts, ..self.outline.head.clone() },
             notes,
             train,
             test,

@@ -95,6 +95,20 @@ impl<'a> Cells<'a> {
         rows.filter(|row| row.iter().any(|cell| !cell.is_empty()) && !is_fence(row))
     }
 
+    /// For each line of empty cells, such as `,` or `""`, the number of rows after it. Blank lines are no rows.
+    pub(super) fn gaps(&self) -> Vec<usize> {
+        let mut before = Vec::new();
+        let mut rows = 0;
+        for row in self.reader().into_records().map_while(Result::ok) {
+            match row.iter().all(|cell| cell.trim().is_empty()) {
+                true if row.len() == self.width => before.push(rows),
+                true => {}
+                false => rows += usize::from(!is_fence(&trimmed(row))),
+            }
+        }
+        before.into_iter().map(|before| rows - before).collect()
+    }
+
     /// The part of the first lines that have the usual number of cells with this separator. 0 if that is one cell.
     fn fit(&self, separator: u8) -> f64 {
         let cells = Cells { separator, text: Cow::Borrowed(&*self.text), notes: vec![], ..*self };

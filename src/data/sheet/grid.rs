@@ -44,8 +44,8 @@ pub(super) struct Grid {
     left: usize,
     width: usize,
     top: usize,
-    /// The number of rows without any value. They are not kept.
-    pub(super) empty_rows: usize,
+    /// For each row without any value, the number of other rows before it.
+    pub(super) empty_rows: Vec<usize>,
 }
 
 /// The place of a row in its grid.
@@ -125,7 +125,7 @@ impl Grid {
         if self.cells.len() > start {
             self.rows.push((self.cells.len(), line));
         } else {
-            self.empty_rows += 1;
+            self.empty_rows.push(self.rows.len());
         }
     }
 
@@ -165,6 +165,11 @@ impl Grid {
         }
         self.left = left(self);
         (self.top, self.left)
+    }
+
+    /// For each row without any value, the number of other rows after it.
+    pub(super) fn gaps(&self) -> Vec<usize> {
+        self.empty_rows.iter().map(|before| self.rows.len() - before).collect()
     }
 
     pub(super) fn has_names(&self) -> bool {

@@ -66,8 +66,8 @@ impl<'a> Sheet<'a> {
     fn of_grid(mut grid: Grid, mut notes: Vec<String>) -> Sheet<'a> {
         grid.keep_last_key_last();
         // In a workbook, an empty row is only space.
-        if grid.has_names() && grid.empty_rows > 0 {
-            notes.push(format!("rows without any value are left out: {}", grid.empty_rows));
+        if grid.has_names() && !grid.empty_rows.is_empty() {
+            notes.push(format!("rows without any value are left out: {}", grid.empty_rows.len()));
         }
         Sheet {
             has_names: grid.has_names(),
@@ -82,6 +82,15 @@ impl<'a> Sheet<'a> {
         match &self.source {
             Source::Text(cells) => Box::new(cells.rows()),
             Source::Typed(grid) => Box::new(grid.rows()),
+        }
+    }
+
+    /// For each row without any value, the number of other rows after it. In a workbook, an empty row is only space.
+    pub(super) fn gaps(&self) -> Vec<usize> {
+        match &self.source {
+            Source::Text(cells) => cells.gaps(),
+            Source::Typed(grid) if self.has_names => grid.gaps(),
+            Source::Typed(_) => Vec::new(),
         }
     }
 

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use csv::StringRecord;
 
 use super::TableError;
-use crate::cells::{Columns, is_missing, is_name_of_labels, plain_name, position};
+use crate::cells::{Columns, is_missing, is_name_of_labels, plain_name};
 use crate::kind::{self, DecimalMark, Kind};
 use crate::sheet::Sheet;
 use crate::{ModelInput, Purpose, TableHead, excerpt, listed};
@@ -27,8 +27,12 @@ pub(super) struct ChosenColumns {
 }
 
 /// The position of a column that the user names.
-pub(super) fn find(asked: &str, first: &StringRecord) -> Result<usize, TableError> {
-    position(asked, first).ok_or_else(|| absent(asked, first))
+pub(super) fn find(
+    asked: &str,
+    first: &StringRecord,
+    columns: &Columns,
+) -> Result<usize, TableError> {
+    columns.position(asked, first).ok_or_else(|| absent(asked, first))
 }
 
 fn absent(asked: &str, first: &StringRecord) -> TableError {
@@ -61,8 +65,8 @@ pub(super) fn choose(
     columns: &Columns,
     model: Option<ModelInput<'_>>,
 ) -> Result<ChosenColumns, TableError> {
-    let asked = columns.label.as_ref().map(|label| find(label, names)).transpose()?;
-    let ignored = columns.ignored.iter().map(|name| find(name, names));
+    let asked = columns.label.as_ref().map(|label| find(label, names, columns)).transpose()?;
+    let ignored = columns.ignored.iter().map(|name| find(name, names, columns));
     let ignored = ignored.collect::<Result<Vec<usize>, _>>()?;
     let mut read: Vec<usize> = (0..first.len()).filter(|index| !ignored.contains(index)).collect();
     let (below, header) = (sheet.sample(first), sheet.has_names.then_some(true).or(columns.header));
@@ -107,7 +111,7 @@ pub(super) fn choose(
         let asked = columns.ignored.iter().chain(&columns.label);
         asked.into_iter().any(|name| {
             name.parse::<usize>().is_err()
-                || (Some(name) == columns.label.as_ref() && names.iter().any(|other| other == name))
+                || (Some(name) == columns.label.as_ref() && columns.is_header_cell(name, names))
         }) || names_columns(first, &below, &features)
             || label.is_some_and(|index| {
                 is_name_of_labels(&first[index], below.iter().filter_map(|row| row.get(index)))
@@ -127,6 +131,7 @@ pub(super) fn choose(
     let notes = notes.iter().filter(|(_, columns)| !columns.is_empty());
     let notes = notes
         .map(|(why, columns)| format!("{why}: {}", listed(columns.iter().map(name))))
+        .chain(columns.ambiguity(names, has_names))
         .collect();
     let has_units = has_names && has_units(&below, &read);
     Ok(ChosenColumns { features, label, has_names, has_units, kinds, notes })

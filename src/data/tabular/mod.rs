@@ -58,8 +58,10 @@ pub fn cells(
 ) -> Result<Vec<Vec<String>>, TableError> {
     let sheet = file.sheet(columns, true).map_err(TableError::File)?;
     let first = sheet.rows().next().ok_or(TableError::Empty)?;
-    let places =
-        asked.iter().map(|asked| find(asked, &named(&first))).collect::<Result<Vec<usize>, _>>()?;
+    let places = asked
+        .iter()
+        .map(|asked| find(asked, &named(&first), columns))
+        .collect::<Result<Vec<usize>, _>>()?;
     let has_names = sheet.rows().count() > rows;
     let cells =
         |row: StringRecord| places.iter().map(|place| cell(&row, *place).to_owned()).collect();
@@ -398,6 +400,7 @@ impl<'a> TableReader<'a> {
         };
         let units = self.units.iter().filter(|_| self.choice.has_names);
         TableHead {
+            texts: Vec::new(),
             names,
             label,
             units: units.map(|(index, unit)| (name(*index), unit.clone())).collect(),

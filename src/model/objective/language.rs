@@ -75,6 +75,9 @@ pub struct LanguageSpec {
     /// of this length. `None` stands for [`TOKENS`], in conversations [`CHAT_TOKENS`], or for the model's number of
     /// positions if that is smaller.
     pub tokens: Option<u32>,
+    /// Whether a row is tokenized as one string with its template, and only its texts are cut, the longest first. Otherwise
+    /// its end is cut, and a decoder's template gets the tokens that its end has alone, as in release 0.7.0.
+    pub cuts_texts: bool,
     /// Maximum number of tokens in a minibatch; 0 for no limit. Rows beyond it are left out.
     pub budget: u32,
     /// What the model's answers are worth, if it learns from rewards and not from the data's answers.
@@ -260,6 +263,7 @@ impl FromStr for LanguageSpec {
                 "labels" => spec.labels = parse_labels(value)?,
                 "lora" => spec.lora = value.parse().map_err(|_| fail("is no number"))?,
                 "tokens" => spec.tokens = Some(value.parse().map_err(|_| fail("is no number"))?),
+                "cut" if value == "texts" => spec.cuts_texts = true,
                 "budget" => spec.budget = value.parse().map_err(|_| fail("is no number"))?,
                 "reward" => spec.reward = Some(value.parse()?),
                 "samples" => spec.samples = value.parse().map_err(|_| fail("is no number"))?,
@@ -268,7 +272,7 @@ impl FromStr for LanguageSpec {
                 "adapters" => spec.input_adapters = Some(value.parse().map_err(damaged)?),
                 _ => {
                     return Err(fail(
-                        "is unknown; known are head, train, template, line, labels, lora, tokens, budget, reward, samples, answer, probe and adapters",
+                        "is unknown; known are head, train, template, line, labels, lora, tokens, cut=texts, budget, reward, samples, answer, probe and adapters",
                     ));
                 }
             }
@@ -308,6 +312,9 @@ impl fmt::Display for LanguageSpec {
             if let Some(value) = value {
                 write!(f, ";{key}={value}")?;
             }
+        }
+        if self.cuts_texts {
+            write!(f, ";cut=texts")?;
         }
         if let Some(head) = &self.linear_probe {
             write!(f, "{LINEAR_PROBE}{head}")?;

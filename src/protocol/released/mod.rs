@@ -25,6 +25,7 @@ const RELEASE_0_7: Ruleset = Ruleset {
     signed_results: false,
     momenta: false,
     capped_voters: false,
+    numbered_columns: false,
     ..Ruleset::PRESENT
 };
 

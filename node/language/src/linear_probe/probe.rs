@@ -19,7 +19,7 @@ use super::goal::{Examples, Goal, Sums};
 use super::standardized::StandardizedHead;
 use super::tokens::NextTokens;
 use crate::folder::Folder;
-use crate::load::LanguageError;
+use crate::load::{self, Answers, LanguageError};
 use crate::objective::LanguageModel;
 use crate::spec::LanguageSpec;
 
@@ -44,6 +44,8 @@ pub struct LinearProbe {
     outline: Dataset,
     /// The parameters of the head that the folder has from an earlier run.
     earlier: Option<Vec<f32>>,
+    /// Whether the model is a decoder whose classes have words, as adapters need them.
+    answers_in_words: bool,
 }
 
 impl LinearProbe {
@@ -85,7 +87,17 @@ impl LinearProbe {
             outline.logit_offsets.clear();
         }
         let earlier = earlier.map(|earlier| head.parameters_of(&earlier));
-        Ok(LinearProbe { frozen: Arc::new(frozen), l2: goal.l2(), goal, head, outline, earlier })
+        let answers_in_words = folder.config.is_decoder()
+            && load::answers(folder, spec, dataset, Answers::Words).is_ok();
+        Ok(LinearProbe {
+            frozen: Arc::new(frozen),
+            l2: goal.l2(),
+            goal,
+            head,
+            outline,
+            earlier,
+            answers_in_words,
+        })
     }
 
     /// What its parameters mean.
@@ -95,7 +107,7 @@ impl LinearProbe {
 
     /// Whether its model is a decoder that no earlier run has given a head for these classes.
     pub fn is_on_new_decoder(&self) -> bool {
-        self.earlier.is_none() && self.head.is_of_decoder()
+        self.earlier.is_none() && self.answers_in_words
     }
 
     fn softmax(&self, train: Table) -> TableModel {

@@ -18,7 +18,7 @@ use rumormill_model::params::State;
 use crate::export::{Classifier, NewHead, TokenRows};
 use crate::folder::Folder;
 use crate::kernel::dot;
-use crate::load::{self, LanguageError};
+use crate::load::{self, Answers, LanguageError};
 use crate::spec::LanguageSpec;
 
 /// In training, no text has a lower level, however unusual it is.
@@ -59,17 +59,17 @@ impl StandardizedHead {
             level: is_decoder.then(|| level(standardization)),
             measured,
             labels: dataset.class_names.clone(),
-            answers: if is_decoder { load::answers(folder, spec, dataset)? } else { Vec::new() },
+            answers: if is_decoder {
+                load::answers(folder, spec, dataset, Answers::Any)?
+            } else {
+                Vec::new()
+            },
         })
     }
 
     /// What all members of its run share.
     pub fn measured(&self) -> &LinearHead {
         &self.measured
-    }
-
-    pub(super) fn is_of_decoder(&self) -> bool {
-        self.level.is_some()
     }
 
     pub(super) fn predicts_tokens(&self) -> bool {

@@ -12,7 +12,7 @@ use super::model::LanguageModel;
 use super::passes::Rows;
 use crate::export::Classifier;
 use crate::folder::Folder;
-use crate::load::LanguageError;
+use crate::load::{Answers, Core, LanguageError};
 use crate::op;
 use crate::spec::{Head, LanguageSpec};
 use crate::view::Source;
@@ -34,7 +34,8 @@ impl LanguageModel {
             budget: 0,
             ..spec.unmeasured()
         };
-        let model = LanguageModel::on(device, folder, &spec, dataset)?;
+        let core = Core::new(folder, &spec, dataset, crate::device::open(device)?, Answers::Any)?;
+        let model = LanguageModel::with_core(device, core, folder, dataset)?;
         let state = State::from_base(model.tensors(), model.base(0));
         Ok((model, state.map_err(|error| LanguageError::Task(error.to_string()))?))
     }

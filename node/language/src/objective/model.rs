@@ -17,7 +17,7 @@ use super::passes::Passes;
 use crate::data::{CACHE_LEN_MAX, Texts, Tokens};
 use crate::folder::Folder;
 use crate::kernel;
-use crate::load::{Core, LanguageError};
+use crate::load::{Answers, Core, LanguageError};
 use crate::spec::{LanguageSpec, LanguageTask};
 use crate::view::{self, Source, WeightView};
 
@@ -70,6 +70,9 @@ impl Sum {
     }
 }
 
+/// With a larger share of unknown tokens, the user is warned.
+const UNKNOWN_SHARE_MAX: f64 = 0.1;
+
 impl LanguageModel {
     /// Joins a model with a dataset of texts.
     ///
@@ -97,7 +100,20 @@ impl LanguageModel {
         if spec.input_adapters.as_ref().is_some_and(|it| it.directions.is_empty()) {
             spec.input_adapters = Some(LanguageModel::input_adapters(folder, &spec, dataset)?);
         }
-        let core = Core::new(folder, &spec, dataset, crate::device::open(device)?)?;
+        let core = Core::new(folder, &spec, dataset, crate::device::open(device)?, Answers::Words)?;
+        LanguageModel::with_core(device, core, folder, dataset)
+    }
+
+    #[cfg_attr(
+        not(feature = "cuda"),
+        expect(unused_variables, reason = "only a GPU can refuse here")
+    )]
+    pub(super) fn with_core(
+        device: Device,
+        core: Core,
+        folder: &Folder,
+        dataset: &Dataset,
+    ) -> Result<LanguageModel, LanguageError> {
         #[cfg(feature = "cuda")]
         {
             let (head, heads) = (core.config.head, core.config.heads);
@@ -239,6 +255,13 @@ impl LanguageModel {
                 train.sequences.len(),
                 self.core.tokens,
                 test.sequences.len()
+            ));
+        }
+        if self.texts.unknown_share > UNKNOWN_SHARE_MAX {
+            notes.push(format!(
+                "warning: {:.0} % of the training rows' tokens are unknown to this model's tokenizer, so it cannot tell those words \
+                 apart; name a model for their language with --weights, such as a multilingual one",
+                100.0 * self.texts.unknown_share
             ));
         }
         if train.cut + test.cut > 0 {

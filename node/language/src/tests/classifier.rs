@@ -14,7 +14,8 @@ fn an_exported_classifier_has_the_probabilities_of_the_trained_one() {
         let (model, mut state) = joined(&files, &spec, &dataset(ROWS)).unwrap();
         step(&mut state, 0.05);
         let folder = read(&exported(&files, &model, &state), "m").unwrap();
-        let trained = Trained { model: spec, labels: vec!["neg".into(), "pos".into()] };
+        let trained =
+            Trained { model: spec, labels: vec!["neg".into(), "pos".into()], ..Trained::default() };
         let (texts, labels): (Vec<String>, Vec<&str>) = ROWS
             .lines()
             .map(|row| row.split_once('\t').unwrap())

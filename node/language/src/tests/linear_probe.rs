@@ -69,8 +69,8 @@ fn an_export_has_the_classes_of_the_head_and_a_later_run_goes_on_from_it() {
             let one = text_of_row(row as usize);
             let folder = read(&exported_with(&files, first.head().exported(&state), &state), "m");
             let labels = vec!["neg".into(), "pos".into()];
-            let found =
-                Trained { model: SPEC.into(), labels }.probabilities(&folder.unwrap(), vec![one]);
+            let found = Trained { model: SPEC.into(), labels, ..Trained::default() }
+                .probabilities(&folder.unwrap(), vec![one]);
             let of_label = found.unwrap()[0][usize::from(dataset(ROWS).train.labels[row as usize])];
             assert_eq!(trained < guessed, of_label > 0.5, "{model_type}: row {row}");
         }

@@ -6,12 +6,12 @@ use std::time::{Duration, Instant};
 use anyhow::{Result, bail, ensure};
 
 use crate::cli::admin::start::PAUSE;
+use crate::config::busy::busy;
 use crate::console::usage;
 use crate::daemon::report::api::{Answer, Request};
 use crate::daemon::report::control::ask;
 use crate::driver::{WaitingCommand, waiting_commands};
 use crate::member::directory::home;
-use crate::config::busy::busy;
 use crate::storage::file::{newest, oldest};
 use crate::storage::identity::DirectoryLock;
 use crate::storage::running;

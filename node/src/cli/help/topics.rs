@@ -159,10 +159,11 @@ const TOOLS: &[Topic] = &[
 /// The line that `-h` has for a usual flag of the commands that read training data.
 pub(super) const USUAL_FLAGS: &[(&str, &str)] = &[
     ("admission", "Who may join: open, or invited"),
+    ("as", "This node's name in the run's graph"),
     ("data", "A table, texts or images"),
     ("data-dir", "Folder of the node's key and history"),
     ("export", "Write the model into this new folder"),
-    ("faulty", "Byzantine nodes as COUNT:ATTACK, such as 2:sign-flip"),
+    ("faulty", "Byzantine nodes, such as 2:sign-flip; for one node, sign-flip"),
     ("ignore-columns", "Columns to leave out"),
     ("label-column", "Column of the labels [default: the last]"),
     ("listen", "Address to listen on, such as 0.0.0.0:4001"),
@@ -200,9 +201,12 @@ pub(super) const FLAG_GROUPS: [(&str, &str); 11] = [
     ),
     (
         "Network",
-        "family topology rates peer only-peers listen public-relays relay announce no-mdns quic processes edge-rate exchanges-per-round gradient-rate",
+        "family topology rates as peer only-peers listen public-relays relay announce no-mdns quic processes edge-rate exchanges-per-round gradient-rate",
     ),
-    ("Byzantine members", "faulty baseline lab selection window audits tolerate"),
+    (
+        "Byzantine members",
+        "faulty python attack-timeout baseline lab selection window audits tolerate",
+    ),
     ("Output", "export trace json page no-page ui tensorboard"),
     ("Limits", "timeout up-limit traffic-per-month writes-per-day"),
     ("Storage and recovery", "data-dir stay retain-heights sync catch-up alone repair rejoin"),

@@ -7,7 +7,7 @@ use anyhow::{Context, Result, bail};
 use rumormill::data::cells::canonical;
 use rumormill::data::file::{DataFile, Found, Look};
 use rumormill::data::source::{Content, DIGITS, DataFormat, DataSource, is_idx_folder};
-use rumormill::data::{Features, ModelInput, Purpose, Values, tabular};
+use rumormill::data::{Features, ModelInput, Purpose, Values};
 use tempfile::TempDir;
 
 use crate::cli::model::models::description;
@@ -62,16 +62,13 @@ pub(crate) fn run(args: &PredictArgs) -> Result<u8> {
     let respelled =
         (!model.classes.is_empty()).then(|| rumormill::data::respell(&mut labels, &model.classes));
     respelled.flatten().inspect(|note| say!("{note}"));
-    let kept = kept(args, predictions.len(), &look)?;
-    let mut lines = Lines::default();
-    let names = ["prediction", "probability"].into_iter();
-    lines.push(
-        args.keep
-            .iter()
-            .map(String::as_str)
-            .chain(names.take(1 + usize::from(!model.classes.is_empty()))),
-    )?;
-    for (row, prediction) in predictions.iter().enumerate() {
+    let names = &["prediction", "probability"][..1 + usize::from(!model.classes.is_empty())];
+    // A pipe can be read only once.
+    let is_whole = input.is_some() || Path::new(&args.data).is_file() || !args.keep.is_empty();
+    let file = is_whole.then(|| DataFile::open(Path::new(&args.data), &look).ok()).flatten();
+    let table = file.as_ref().map(|file| (file, Content::Classes));
+    let mut lines = Lines::new(args, names, table, predictions.len())?;
+    for prediction in &predictions {
         let cells = match prediction {
             // The model computes in f32, so more digits would be noise.
             Prediction::Number(number) => vec![(*number as f32).to_string()],
@@ -82,7 +79,7 @@ pub(crate) fn run(args: &PredictArgs) -> Result<u8> {
                 ]
             }
         };
-        lines.push(kept.get(row).into_iter().flatten().chain(&cells).map(String::as_str))?;
+        lines.push(&cells)?;
     }
     lines.write(args)?;
     warn_of_unknown(&model.classes, &labels);
@@ -151,15 +148,6 @@ fn is_language_model(path: &Path) -> bool {
     path.join("config.json").is_file()
         || [".bin", ".gguf"].iter().any(|end| named.ends_with(end))
         || named.starts_with("hub:")
-}
-
-/// The columns that are copied into the result.
-fn kept(args: &PredictArgs, rows: usize, look: Look<'_>) -> Result<Vec<Vec<String>>> {
-    if args.keep.is_empty() {
-        return Ok(Vec::new());
-    }
-    let file = DataFile::open(Path::new(&args.data), look).context("--keep needs a table")?;
-    tabular::cells(&file, &args.columns(), &args.keep, rows).with_context(|| args.data.clone())
 }
 
 /// The predictions, and the labels if the data have them.

@@ -118,9 +118,7 @@ impl Measure {
                 )
             }
         };
-        format!(
-            "training has failed: {what}; leave out a --step or --rounds of your own, and check for members that lie"
-        )
+        format!("training has failed: {what}")
     }
 
     /// A value for a table.

@@ -16,6 +16,7 @@ use rumormill::run::manifest::Manifest;
 use rumormill_supervisor::{DEADLINES, Step, duration};
 
 use super::args::JoinArgs;
+use crate::config::busy::busy;
 use crate::config::data_files::{self, DATA_LEN_MAX, SETTINGS_LEN_MAX};
 use crate::config::inputs::Inputs;
 use crate::config::look::look;
@@ -33,7 +34,6 @@ use crate::member::next_run::write_own_base;
 use crate::member::plan::Launch;
 use crate::member::rows::{COPY, Unfit, unfit};
 use crate::member::visit::Visit;
-use crate::config::busy::busy;
 use crate::prepare::script::own_base;
 use crate::script::Session;
 use crate::storage::checkpoint::write_base;

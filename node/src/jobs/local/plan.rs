@@ -100,7 +100,9 @@ impl LocalPlan {
         if settings.inputs.data != args.run.inputs.data {
             prepared = prepared.for_rows(&args.run.inputs)?;
         }
-        prepared.task.threads = (cores() / nodes).max(1);
+        // The nodes take turns at the frozen model of a linear head, so each may use all cores.
+        let sharing = if prepared.spec.is_linear_probe() && processes == 0 { 1 } else { nodes };
+        prepared.task.threads = (cores() / sharing).max(1);
         LocalPlan::with_roles(args.clone(), settings, prepared)
     }
 

@@ -338,16 +338,19 @@ impl Summary {
             if !self.faulty.is_empty() {
                 return format!("the held-out {change}");
             }
-            let advice = match args.run.rounds {
-                Some(_) => "without --rounds and --step, a run ends with its best model",
-                None => "more rows help most",
+            let advice = match (args.run.step.size(), args.run.rounds) {
+                (Some(_), _) => "your --step may be too large; without it, the members find a learning rate",
+                (None, Some(_)) => "the model may have learned its training rows by heart; without --rounds, a run ends with its best model",
+                (None, None) => "the model may have learned its training rows by heart; more rows help most",
             };
-            format!(
-                "the held-out {change}: the model has learned its training rows by heart, or its steps were too long; {advice}"
-            )
+            format!("the held-out {change}: {advice}")
         });
-        // The last line says more.
-        let rose = rose.filter(|_| self.failure.is_none() && self.measure != Measure::Value);
+        let rose = match self.failure {
+            _ if self.measure == Measure::Value => None,
+            // The last line says how the run has failed.
+            Some(_) => own_choices(args),
+            None => rose,
+        };
         let has_rate = args.edge_rate.is_some() || !args.algorithm.is_record_set();
         let slow = self.slow_edges().filter(|_| has_rate);
         let findings =
@@ -606,4 +609,14 @@ impl Summary {
 /// A number for a table; a dash where there is none.
 fn finite(value: f64) -> String {
     if value.is_finite() { format!("{value:.4}") } else { "-".into() }
+}
+
+/// Names the flags with which the user has replaced what a run would find by itself.
+fn own_choices(args: &LocalArgs) -> Option<String> {
+    let flags =
+        [("--step", args.run.step.size().is_some()), ("--rounds", args.run.rounds.is_some())];
+    let given =
+        Vec::from_iter(flags.into_iter().filter_map(|(flag, is_given)| is_given.then_some(flag)));
+    (!given.is_empty() && args.algorithm.is_record_set())
+        .then(|| format!("try the run without your {}", given.join(" and ")))
 }

@@ -8,9 +8,9 @@ use rumormill::data::listed;
 
 use super::args::ShareArgs;
 use super::command::for_friends;
+use crate::config::busy::busy;
 use crate::console::refuse_if;
 use crate::member::project::{projects, shown};
-use crate::config::busy::busy;
 use crate::project::Project;
 use crate::project::choice::{Choice, Why};
 use crate::project::environment::python_of;

@@ -89,7 +89,8 @@ fn in_model(
             let name = |spec: &LanguageSpec| model_name(&spec.to_string());
             let LanguageSpec { linear_probe, input_adapters, .. } =
                 if is_open { ours.clone() } else { asked.clone() };
-            let asked = LanguageSpec { linear_probe, input_adapters, ..asked };
+            let asked =
+                LanguageSpec { linear_probe, input_adapters, cuts_texts: ours.cuts_texts, ..asked };
             differs("weights with its flags", Some(name(&asked)), name(ours))
         }
         _ if args.language != defaults.language => {

@@ -35,7 +35,7 @@ pub(crate) struct PredictArgs {
     /// Columns to copy into the result, such as an id, by name or by number from 1, separated by commas
     #[arg(long, value_name = "COLUMNS", value_delimiter = ',')]
     pub(super) keep: Vec<String>,
-    /// The column with the texts for a language model: its name, or its number from 1
+    /// The column with the texts for a language model: its name, or its number from 1 (default: those of its training)
     #[arg(long, value_name = "COLUMN")]
     pub(super) text_column: Option<String>,
     /// Adapters for a language model that writes texts: the folder `adapter` of an export, or a LoRA folder of PEFT

@@ -2,20 +2,21 @@
 
 use std::path::Path;
 
-use anyhow::{Context, Result, anyhow, bail};
+use anyhow::{Context, Result, anyhow, bail, ensure};
 use rumormill::data::Values;
-use rumormill::data::cells::canonical;
+use rumormill::data::cells::{Columns, canonical};
 use rumormill::data::conversation::Example;
-use rumormill::data::file::{DataFile, FileFormat};
+use rumormill::data::file::DataFile;
+use rumormill::data::source::Content;
 use rumormill::data::text;
 use rumormill_language::{Conversations, Folder, Sampling, Trained};
 
 use super::args::PredictArgs;
 use super::lines::{Lines, warn_of_unknown};
 use crate::cli::model::chat::Writer;
+use crate::config::busy::busy;
 use crate::config::look::look;
 use crate::daemon::report::classes::ClassReport;
-use crate::config::busy::busy;
 
 /// Number of texts that are continued side by side.
 const BATCH: usize = 16;
@@ -29,37 +30,58 @@ pub(super) fn run(path: &Path, args: &PredictArgs) -> Result<u8> {
     if trained.is_none() && args.text_column.is_none() && text::has_conversations(&file) {
         let raw = text::conversations(&file, false).with_context(|| args.data.clone())?;
         let Values::Texts(rows) = raw.values else { bail!("{} has no texts", args.data) };
-        return answer(path, &rows, folder, args);
+        return answer(path, &file, &rows, folder, args);
     }
-    let raw = text::read_unlabeled(&file, &args.columns()).with_context(|| args.data.clone())?;
-    raw.notes.iter().filter(|note| note.starts_with("warning")).for_each(|note| say!("{note}"));
-    let Values::Texts(texts) = raw.values else { bail!("{} has no texts", args.data) };
+    let trained_texts = trained.as_ref().map_or(Vec::new(), |trained| trained.text_columns.clone());
+    let columns = Columns { trained_texts, ..args.columns() };
+    let raw = text::read_unlabeled(&file, &columns).with_context(|| args.data.clone())?;
+    for warning in raw.notes.iter().filter(|note| note.starts_with("warning")) {
+        say!("{warning}");
+    }
+    let Values::Texts(all) = raw.values else { bail!("{} has no texts", args.data) };
+    let has_text = Vec::from_iter(all.iter().map(|text| !text.trim().is_empty()));
+    let of_texts = |all: Vec<String>| {
+        Vec::from_iter(
+            all.into_iter().zip(&has_text).filter_map(|(one, has_text)| has_text.then_some(one)),
+        )
+    };
+    let texts = of_texts(all);
+    ensure!(!texts.is_empty(), "all texts of {} are empty", args.data);
+    let write = |names: &[&str], cells: Vec<Vec<String>>| {
+        let mut lines = Lines::new(args, names, Some((&file, Content::Texts)), has_text.len())?;
+        let mut cells = cells.into_iter();
+        for has_text in &has_text {
+            lines.push(&has_text.then(|| cells.next()).flatten().unwrap_or_default())?;
+        }
+        lines.write(args)
+    };
     let Some(trained) = trained else {
         drop(folder);
         let writer = Writer::read(path, args.adapter.as_deref())?;
-        let prompts = texts.iter().map(|text| writer.question(text));
-        complete(&writer, &prompts.collect::<Result<Vec<_>>>()?, args)?;
+        let prompts = texts.iter().map(|text| writer.question(&text.replace(text::JOINT, "\n")));
+        let completions = complete(&writer, &prompts.collect::<Result<Vec<_>>>()?, args)?;
+        write(&["completion"], completions.into_iter().map(|text| vec![text]).collect())?;
         return Ok(0);
     };
-    let count = texts.len();
     let probabilities = busy("classifying the texts", || trained.probabilities(&folder, texts))?;
-    let mut lines = Lines::default();
-    lines.push(["prediction", "probability"])?;
-    let (mut right, mut predicted) = (0, Vec::new());
-    for (classes, label) in probabilities.iter().zip(&raw.labels) {
-        let best =
-            classes.iter().zip(trained.labels.iter().enumerate()).max_by(|a, b| a.0.total_cmp(b.0));
-        let Some((probability, (number, class))) = best else { bail!("the model has no classes") };
-        lines.push([class.as_str(), &format!("{probability:.4}")])?;
-        predicted.push(number);
-        right += usize::from(canonical(class) == canonical(label));
+    let mut predicted = Vec::new();
+    let mut cells = Vec::new();
+    for classes in probabilities {
+        let best = classes.into_iter().enumerate().max_by(|a, b| a.1.total_cmp(&b.1));
+        let (class, probability) = best.context("the model has no classes")?;
+        cells.push(vec![trained.labels[class].clone(), format!("{probability:.4}")]);
+        predicted.push(class);
     }
-    lines.write(args)?;
-    warn_of_unknown(&trained.labels, &raw.labels);
-    if file.format != Some(FileFormat::Plain) && raw.labels.iter().any(|label| !label.is_empty()) {
-        say!("{count} rows, accuracy {:.2} %", 100.0 * right as f64 / count as f64);
-        if let Some(report) =
-            ClassReport::compare(&trained.labels, predicted.into_iter(), &raw.labels)
+    write(&["prediction", "probability"], cells)?;
+    let labels = of_texts(raw.labels);
+    warn_of_unknown(&trained.labels, &labels);
+    if labels.iter().any(|label| !label.is_empty()) {
+        let is_right = |(class, label): &(&usize, &String)| {
+            canonical(&trained.labels[**class]) == canonical(label)
+        };
+        let right = predicted.iter().zip(&labels).filter(is_right).count();
+        say!("{} rows, accuracy {:.2} %", labels.len(), 100.0 * right as f64 / labels.len() as f64);
+        if let Some(report) = ClassReport::compare(&trained.labels, predicted.into_iter(), &labels)
         {
             crate::console::tell(&report.to_text());
         }
@@ -79,7 +101,11 @@ fn trained(path: &Path, folder: &Folder) -> Result<Option<Trained>> {
     }
     match &folder.labels {
         // Older exports have no such file.
-        Some(labels) => Ok(Some(Trained { model: "classify".into(), labels: labels.clone() })),
+        Some(labels) => Ok(Some(Trained {
+            model: "classify".into(),
+            labels: labels.clone(),
+            ..Trained::default()
+        })),
         None if folder.config.is_decoder() => Ok(None),
         None => bail!(
             "{} has no classifier of rumormill; train one with `rumormill local --weights`",
@@ -89,7 +115,14 @@ fn trained(path: &Path, folder: &Folder) -> Result<Option<Trained>> {
 }
 
 /// Answers the last question of each conversation, as in training. Says how many answers are those in the file.
-fn answer(path: &Path, rows: &[String], folder: Folder, args: &PredictArgs) -> Result<u8> {
+fn answer(
+    path: &Path,
+    file: &DataFile,
+    rows: &[String],
+    folder: Folder,
+    args: &PredictArgs,
+) -> Result<u8> {
+    let table = (!args.keep.is_empty()).then_some((file, Content::Texts));
     let examples = rows.iter().map(|row| Example::from_row(row)).collect::<Result<Vec<_>, _>>();
     let examples = examples.map_err(anyhow::Error::msg)?;
     let conversations = Conversations::load(&folder, folder.config.positions)?;
@@ -101,6 +134,11 @@ fn answer(path: &Path, rows: &[String], folder: Folder, args: &PredictArgs) -> R
     let prompts = examples.iter().zip(1..).map(prompt).collect::<Result<Vec<_>>>()?;
     let writer = Writer::read(path, args.adapter.as_deref())?;
     let answers = complete(&writer, &prompts, args)?;
+    let mut lines = Lines::new(args, &["completion"], table, answers.len())?;
+    for answer in &answers {
+        lines.push(std::slice::from_ref(answer))?;
+    }
+    lines.write(args)?;
     let expected = examples.iter().map(Example::answer);
     let known = expected.clone().flatten().count();
     let is_right = |(found, is): &(&String, Option<&str>)| Some(found.trim()) == is.map(str::trim);
@@ -111,21 +149,17 @@ fn answer(path: &Path, rows: &[String], folder: Folder, args: &PredictArgs) -> R
     Ok(0)
 }
 
-/// Writes what the model writes after each prompt.
+/// What the model writes after each prompt.
 fn complete(writer: &Writer, prompts: &[Vec<u32>], args: &PredictArgs) -> Result<Vec<String>> {
     let sampling = Sampling { max_tokens: args.max_tokens, ..Sampling::default() };
-    let mut lines = Lines::default();
-    lines.push(["completion"])?;
     let mut texts = Vec::new();
     busy("writing answers", || {
         for prompts in rumormill::base::progress::through("the texts", prompts.chunks(BATCH)) {
-            for completion in writer.complete(prompts, &sampling)? {
-                lines.push([completion.text.as_str()])?;
-                texts.push(completion.text);
-            }
+            texts.extend(
+                writer.complete(prompts, &sampling)?.into_iter().map(|completion| completion.text),
+            );
         }
         anyhow::Ok(())
     })?;
-    lines.write(args)?;
     Ok(texts)
 }
