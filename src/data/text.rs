@@ -260,7 +260,10 @@ impl TextColumns {
         let texts = match columns.text.as_deref() {
             None => match trained(first, columns, usual(&TEXT_NAMES).is_some()) {
                 Some(texts) => texts,
-                None if columns.trained_texts.len() > 1 => {
+                // A file with some of the columns has lost the others. One with none may have the whole text in one.
+                None if columns.trained_texts.len() > 1
+                    && columns.trained_texts.iter().any(|name| position(name, first).is_some()) =>
+                {
                     return Err(TextError::Trained(excerpt(&columns.trained_texts.join(","))));
                 }
                 None => usual(&TEXT_NAMES).into_iter().collect(),
@@ -370,6 +373,12 @@ fn table(sheet: &Sheet<'_>, columns: &Columns, is_labeled: bool) -> Result<Raw, 
         .chain(sheet.notes.iter().cloned())
         .chain(chosen.notes(&first))
         .chain(columns.ambiguity(&first, chosen.has_names))
+        .chain((chosen.texts.len() < columns.trained_texts.len()).then(|| {
+            format!(
+                "warning: the model was trained on the columns {}, but fewer are read here",
+                excerpt(&columns.trained_texts.join(","))
+            )
+        }))
         .chain(left_out);
     let name = |column: &usize| match &first[*column] {
         name if chosen.has_names && name.contains(char::is_alphabetic) => name.to_owned(),
@@ -457,7 +466,7 @@ mod tests {
                 FileFormat::Jsonl,
                 [("a", ""), ("b", "2")],
             ),
-            ("a\n\nb\n", FileFormat::Plain, [("a", ""), ("b", "")]),
+            ("\nb\n\n", FileFormat::Plain, [("", ""), ("b", "")]),
         ] {
             let raw =
                 read_unlabeled(&DataFile::new(text.into(), Some(format)), &Columns::default())

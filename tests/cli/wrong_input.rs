@@ -129,8 +129,8 @@ fn damaged_idx_files_are_named_with_the_place() {
         (images, |bytes| bytes[3] = 9, &["0x00000809", "0x00000803"]),
         (images, |bytes| bytes.push(0), &["1 byte(s) follow"]),
         ("train-labels-idx1-ubyte", |bytes| bytes[3] = 3, &["0x00000803", "0x00000801"]),
-        // This label is in no training row.
-        ("t10k-labels-idx1-ubyte", |bytes| bytes[8] = 77, &["\"77\"", "training set"]),
+        // These labels are in no training row.
+        ("t10k-labels-idx1-ubyte", |bytes| bytes[8..].fill(77), &["\"77\"", "training set"]),
     ];
     for (name, damage, says) in damages {
         for gz in [false, true] {

@@ -344,5 +344,7 @@ def test_parameters_of_unlike_sizes_are_found_or_named_as_still_moving(sigma, ca
     def misfit(x):
         return float((((x - [0.002, 3, 4000]) / [0.001, 1, 1000]) ** 2).sum())
 
-    result = rumormill.minimize(misfit, np.array([0.001, 1, 1000]), sigma=sigma, evaluations=2000, workers=1, no_page=True)
+    result = rumormill.minimize(
+        misfit, np.array([0.001, 1, 1000]), sigma=sigma, evaluations=2000, workers=1, no_page=True
+    )
     assert ("still moving" in capsys.readouterr().err) == (result.fun > 1e-3) == (sigma == 1)

@@ -114,7 +114,7 @@ impl LossObjective {
         let loss = |rows: &[u32]| {
             self.mean(weights, &Vec::from_iter(rows.iter().map(|row| *row as usize)))
         };
-        self.spoiled.search(&Vec::from_iter(rows.iter().map(|row| *row as u32)), loss);
+        self.spoiled.search(&Vec::from_iter(rows.iter().map(|row| *row as u32)), loss, |row| row);
     }
 
     /// At most this number of rows, spread evenly from the first to the last.

@@ -95,6 +95,8 @@ pub(super) struct Reply {
     /// `None` stands for a number that is not finite.
     pub(super) loss: Option<f64>,
     pub(super) score: Option<f64>,
+    /// What the program's user calls the question's first row, if the program has reordered the rows.
+    pub(super) row: Option<u32>,
 }
 
 /// Reads a line of a program. The error says what the program does wrong.

@@ -67,30 +67,30 @@ impl ProgramObjective {
     /// Looks for the row that has spoiled a `batch` of training rows.
     fn search_spoiled(&self, state: &State, batch: &[u32]) {
         let point = ModelPoint { state, end: None };
+        let ask = |rows: &[u32]| self.ask(Query::Loss { rows, seed: 0 }, point, &mut []);
+        let number = |row| ask(&vec![row; batch.len()]).row.unwrap_or(row);
         if self.failure().is_none() {
-            self.spoiled.search(batch, |rows| {
-                self.ask(Query::Loss { rows, seed: 0 }, point, &mut []).loss.unwrap_or(f64::NAN)
-            });
+            self.spoiled.search(batch, |rows| ask(rows).loss.unwrap_or(f64::NAN), number);
         }
     }
 
     /// The means over any number of rows.
     fn mean(&self, parameters: ModelPoint<'_>, rows: &[u32]) -> Reply {
-        let mut mean = Reply { loss: Some(0.0), score: Some(0.0) };
+        let mut mean = Reply { loss: Some(0.0), score: Some(0.0), row: None };
         // The parts are equally long, because some layers refuse a single row.
         let parts = rows.len().div_ceil(self.batch);
         for part in 0..parts {
             let part = &rows[part * rows.len() / parts..(part + 1) * rows.len() / parts];
             let evaluate = || self.ask(Query::Evaluate { rows: part }, parameters, &mut []);
             // A loss that is not finite looks like divergence, so it must not be so only by chance.
-            let Reply { loss, score } = match evaluate() {
+            let Reply { loss, score, .. } = match evaluate() {
                 Reply { loss: None, .. } => evaluate(),
                 reply => reply,
             };
             let add = |sum: Option<f64>, value: Option<f64>| {
                 Some(sum? + value? * part.len() as f64 / rows.len() as f64)
             };
-            mean = Reply { loss: add(mean.loss, loss), score: add(mean.score, score) };
+            mean = Reply { loss: add(mean.loss, loss), score: add(mean.score, score), row: None };
         }
         mean
     }
@@ -164,7 +164,7 @@ impl Objective for ProgramObjective {
 
     fn quality(&self, state: &State, split: Split, _: &mut Scratch) -> Evaluation {
         let rows = self.rows(split);
-        let Reply { loss, score } = self.mean_at(state, &rows);
+        let Reply { loss, score, .. } = self.mean_at(state, &rows);
         let (loss, count) = (loss.unwrap_or(f64::NAN), rows.len());
         // Without a score, the negative loss stands for it.
         Evaluation { loss, accuracy: score.unwrap_or(-loss), count, ..Evaluation::default() }

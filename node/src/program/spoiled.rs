@@ -16,8 +16,14 @@ struct Searched {
 }
 
 impl SpoiledRows {
-    /// Names the row that has spoiled a `batch`, unless one of its rows was named before. `loss` is that of any rows.
-    pub(crate) fn search(&self, batch: &[u32], loss: impl FnMut(&[u32]) -> f64) {
+    /// Names the row that has spoiled a `batch`, unless one of its rows was named before. `loss` is that of any rows,
+    /// and `number` says what the user calls a row.
+    pub(crate) fn search(
+        &self,
+        batch: &[u32],
+        loss: impl FnMut(&[u32]) -> f64,
+        number: impl FnOnce(u32) -> u32,
+    ) {
         let mut searched = self.0.lock();
         if searched.times >= SEARCHES_MAX || batch.iter().any(|row| searched.found.contains(row)) {
             return;
@@ -25,6 +31,7 @@ impl SpoiledRows {
         searched.times += 1;
         if let Some(row) = culprit(batch, loss) {
             searched.found.push(row);
+            let row = number(row);
             say!(
                 "warning: your loss is not finite for row {row} (counted from 0), so no minibatch with that row teaches anything; \
                  look for NaN in it, or take it out"

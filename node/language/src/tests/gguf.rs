@@ -127,7 +127,10 @@ fn adapters_leave_as_files_of_peft_and_of_llama_cpp() {
     let config: Value = serde_json::from_slice(&files["adapter_config.json"]).unwrap();
     assert_eq!(config["base_model_name_or_path"], "tiny");
     assert_eq!((&config["r"], &config["lora_alpha"]), (&json!(2), &json!(4.0)));
-    assert_eq!(config["target_modules"], json!(["q_proj", "v_proj"]));
+    let of_layer =
+        |layer| ["q", "v"].map(|part| format!("model.layers.{layer}.self_attn.{part}_proj"));
+    let modules = [0, 1].map(of_layer).concat();
+    assert_eq!(config["target_modules"], json!(modules));
     let weights =
         safetensors::SafeTensors::deserialize(&files["adapter_model.safetensors"]).unwrap();
     let name = "base_model.model.model.layers.1.self_attn.q_proj.lora_B.weight";

@@ -74,6 +74,8 @@ class Server:
                     batch = max(batch, len(question["rows"]))
                     numbers = self.compute(question, file)
                     answer = {key: value if math.isfinite(value) else None for key, value in numbers.items()}
+                    if answer["loss"] is None:
+                        answer["row"] = int(self.order[question["rows"][0]])
                 # If the node has ended, it has said why.
                 with suppress(ConnectionError):
                     answers.write(json.dumps(answer).encode() + b"\n")

@@ -75,12 +75,8 @@ const TRAINING: &[Topic] = &[
     Topic {
         name: "node",
         summary: "Run a node of run.toml; it finds the others",
-        examples: &[
-            "--data-dir a",
-            "--peer 192.0.2.7:4001 --export model",
-            "--as yew --faulty attack.py",
-        ],
-        usual: "run as faulty data data-dir peer listen relay up-limit export ui",
+        examples: &["--data-dir a --peer 192.0.2.7:4001", "--as yew --faulty attack.py"],
+        usual: "run as faulty data data-dir peer listen relay up-limit export",
     },
 ];
 
@@ -163,7 +159,7 @@ pub(super) const USUAL_FLAGS: &[(&str, &str)] = &[
     ("data", "A table, texts or images"),
     ("data-dir", "Folder of the node's key and history"),
     ("export", "Write the model into this new folder"),
-    ("faulty", "Byzantine nodes, such as 2:sign-flip; for one node, sign-flip"),
+    ("faulty", "Byzantine nodes as [COUNT:]ATTACK, such as sign-flip"),
     ("ignore-columns", "Columns to leave out"),
     ("label-column", "Column of the labels [default: the last]"),
     ("listen", "Address to listen on, such as 0.0.0.0:4001"),
@@ -182,7 +178,6 @@ pub(super) const USUAL_FLAGS: &[(&str, &str)] = &[
     ("public-relays", "Connect to friends through public IPFS relays"),
     ("ticket", "The run to join; omit it to list the runs on your LAN"),
     ("topology", "Graph from a file, such as petgraph's JSON"),
-    ("ui", "Show the run in the terminal"),
     ("up-limit", "Upload limit, such as 2Mbit/s"),
     ("weights", "The pretrained model, if the run has one"),
     ("with-code", "Send friends your script and its files"),
