@@ -15,10 +15,15 @@ pub(super) fn read(path: impl AsRef<Path>) -> String {
     std::fs::read_to_string(root().join(path)).unwrap()
 }
 
-/// The lines of the README's blocks of commands under this heading, without their comments.
+/// The README, and the page with its further examples.
+fn examples() -> String {
+    read("README.md") + &read("node/docs/guides/examples.md")
+}
+
+/// The lines of the examples' blocks of commands under this heading, without their comments.
 fn commands_under(heading: &str) -> Vec<String> {
-    let readme = read("README.md");
-    let section = readme.split_once(&format!("# {heading}\n")).expect(heading).1;
+    let examples = examples();
+    let section = examples.split_once(&format!("# {heading}\n")).expect(heading).1;
     let blocks = section.split("\n#").next().unwrap().split("```sh\n").skip(1);
     let lines = blocks.flat_map(|block| block.split("```").next().unwrap().lines());
     let commands = lines.map(|line| line.split(" #").next().unwrap().trim().to_owned());
@@ -176,7 +181,7 @@ fn the_readmes_study_finds_that_the_defense_holds() {
 
 #[test]
 #[ignore = "processes: downloads a model, and takes long"]
-fn the_readmes_language_model_learns_from_forward_passes() {
+fn the_examples_language_model_learns_from_forward_passes() {
     let home = Home::empty();
     let mut lines = commands_under("A language model from forward passes");
     // The tests' build is slower than a user's, and would plan for more time than a test waits.
@@ -191,7 +196,7 @@ fn the_readmes_language_model_learns_from_forward_passes() {
 
 #[test]
 #[ignore = "processes: needs Python, and takes long"]
-fn the_readmes_script_trains_alone_and_with_a_friend() {
+fn the_examples_script_trains_alone_and_with_a_friend() {
     let (home, lines) = (Home::empty(), commands_under("Your PyTorch script"));
     let [before @ .., share, join] = &lines[..] else { panic!("no commands") };
     // The script alone ends above 2.0.
@@ -205,7 +210,7 @@ fn the_readmes_script_trains_alone_and_with_a_friend() {
 
 #[test]
 #[ignore = "processes: needs Python, and takes long"]
-fn the_readmes_game_is_tuned() {
+fn the_examples_game_is_tuned() {
     let home = Home::empty();
     home.run("example", 0);
     let printed = run_all(&home, &commands_under("A game or a simulator"));
@@ -219,9 +224,10 @@ fn the_readmes_game_is_tuned() {
 #[test]
 #[ignore = "processes: takes long"]
 fn the_readmes_friends_keep_their_rows_in_a_folder_that_has_another_run() {
-    let [share, join, predict] = &commands_under("Your own rows")[..] else { panic!("not three") };
+    let lines = commands_under("Several machines beat one");
+    let [example, share, join, predict] = &lines[..] else { panic!("not four") };
     let home = Home::empty();
-    run_all(&home, &["rumormill init".into(), "rumormill example".into()]);
+    run_all(&home, &["rumormill init".into(), example.clone()]);
     let printed = with_a_friend(&home, share, join);
     assert!(printed.contains("its rows alone has") && !printed.contains("warning"), "{printed}");
     assert!(run_all(&home, std::slice::from_ref(predict)).contains("yes,"));
@@ -232,9 +238,9 @@ fn the_readmes_friends_keep_their_rows_in_a_folder_that_has_another_run() {
 
 /// `tests/library` runs the example.
 #[test]
-fn the_readmes_rust_is_that_of_the_example() {
-    let readme = read("README.md");
-    let block = readme.split("```rust\n").nth(1).unwrap().split("```").next().unwrap();
+fn the_rust_in_the_manual_is_that_of_the_example() {
+    let examples = examples();
+    let block = examples.split("```rust\n").nth(1).unwrap().split("```").next().unwrap();
     let example = read("node/examples/embed.rs");
     for line in block.lines().filter(|line| !line.starts_with("//")) {
         assert!(example.contains(line), "{line}");
@@ -242,8 +248,8 @@ fn the_readmes_rust_is_that_of_the_example() {
 }
 
 #[test]
-fn the_readme_has_no_command_without_a_test() {
-    assert_eq!(read("README.md").matches("```sh\n").count(), 8);
+fn the_examples_have_no_command_without_a_test() {
+    assert_eq!(examples().matches("```sh\n").count(), 8);
 }
 
 type Row = BTreeMap<String, String>;
@@ -273,7 +279,7 @@ fn the_readmes_figures_are_those_of_their_experiments() {
         known.insert(figure.clone());
     }
     let readme = read("README.md");
-    let section = readme.split_once("# Which method suits what\n").unwrap().1;
+    let section = readme.split_once("# Beside what you would do instead\n").unwrap().1;
     let table = section.lines().take_while(|line| !line.starts_with('#'));
     let bold = table
         .filter(|line| line.starts_with('|'))
