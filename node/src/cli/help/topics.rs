@@ -76,7 +76,7 @@ const TRAINING: &[Topic] = &[
         name: "node",
         summary: "Run a node of run.toml; it finds the others",
         examples: &["--data-dir a --peer 192.0.2.7:4001", "--as yew --faulty attack.py"],
-        usual: "run as faulty data data-dir peer listen relay up-limit export",
+        usual: "run as faulty data data-dir peer listen relay export",
     },
 ];
 
@@ -159,7 +159,7 @@ pub(super) const USUAL_FLAGS: &[(&str, &str)] = &[
     ("data", "A table, texts or images"),
     ("data-dir", "Folder of the node's key and history"),
     ("export", "Write the model into this new folder"),
-    ("faulty", "Byzantine nodes as [COUNT:]ATTACK, such as sign-flip"),
+    ("faulty", "Attack to inject, such as sign-flip"),
     ("ignore-columns", "Columns to leave out"),
     ("label-column", "Column of the labels [default: the last]"),
     ("listen", "Address to listen on, such as 0.0.0.0:4001"),
