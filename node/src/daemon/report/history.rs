@@ -14,7 +14,7 @@ use crate::daemon::compute::trainer::{Quality, Trainer};
 use crate::daemon::report::classes::ClassReport;
 use crate::daemon::report::measure::Measure;
 use crate::daemon::report::point::Point;
-use crate::daemon::report::{curve, tensorboard};
+use crate::daemon::report::tensorboard;
 use crate::daemon::sync::DiskResult;
 use crate::storage::disk::Disk;
 
@@ -133,7 +133,7 @@ impl History {
         let measure = Measure::new(&protocol.manifest().model);
         if let Some(file) = &self.files.metrics
             && let Err(error) =
-                curve::draw(&file.with_file_name("curve.svg"), &self.points, measure)
+                super::curve::draw(&file.with_file_name("curve.svg"), &self.points, measure)
         {
             warn!("{error:#}");
         }
