@@ -1,7 +1,7 @@
 //! Attacks that open their own sockets: one host pretends to be many nodes.
 //!
 //! Both attacks are meant for runs with an allow-list, which refuses strangers after the handshake. An open run has no
-//! defense against them; see `node/docs/concepts/threats.md`.
+//! defense against them; see `node/docs/reference/threats.md`.
 
 use std::time::Duration;
 
