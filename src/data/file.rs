@@ -239,11 +239,11 @@ impl DataFile {
         }
     }
 
-    /// Where its table has rows without any value, which all readers leave out: for each, the number of other rows after it.
-    pub fn gaps(&self, columns: &Columns, of_numbers: bool) -> Vec<usize> {
+    /// Where its table has rows without any value, which all readers leave out: for each, how many of the `read` rows follow.
+    pub fn gaps(&self, columns: &Columns, of_numbers: bool, read: usize) -> Vec<usize> {
         match self.format {
             Some(FileFormat::Plain | FileFormat::Libsvm) => Vec::new(),
-            _ => self.sheet(columns, of_numbers).map_or(Vec::new(), |sheet| sheet.gaps()),
+            _ => self.sheet(columns, of_numbers).map_or(Vec::new(), |sheet| sheet.gaps(read)),
         }
     }
 

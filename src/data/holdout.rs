@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use ndarray::{Array2, Axis};
 
 use super::cells::canonical;
+use super::text::JOINT;
 use super::{Raw, Values, slice};
 
 /// At most one row in this many is held out.
@@ -89,7 +90,8 @@ fn hash(values: &Values, row: usize) -> u64 {
             let row: Vec<u8> = values.row(row).iter().flat_map(|v| v.to_le_bytes()).collect();
             hasher.update(&row)
         }
-        Values::Texts(texts) => hasher.update(texts[row].as_bytes()),
+        // A pair is held out however its texts are joined, so that a continued run has the same rows.
+        Values::Texts(texts) => hasher.update(texts[row].replace(JOINT, "\n").as_bytes()),
     };
     let hash = hasher.finalize();
     u64::from_le_bytes(*hash.as_bytes().first_chunk().expect("a hash has 32 bytes"))

@@ -302,7 +302,10 @@ impl TextColumns {
                 || asked().any(|asked| {
                     asked.contains(char::is_alphabetic) || columns.is_header_cell(asked, first)
                 })
-                || columns.trained_texts.iter().any(|name| columns.is_header_cell(name, first))
+                || columns.trained_texts.iter().any(|name| {
+                    columns.is_header_cell(name, first)
+                        || name.contains(char::is_alphabetic) && position(name, first).is_some()
+                })
                 || label.is_some_and(|label| {
                     is_name_of_labels(&first[label], below.iter().filter_map(|row| row.get(label)))
                 })

@@ -45,6 +45,13 @@ fn a_model_keeps_the_short_text_of_a_pair_and_reads_new_rows_by_the_same_columns
 {"answer": "", "question": ""}
 {"answer": "bad bad", "question": "LONG"}"#;
     assert_eq!(predicted("new.jsonl", objects, ""), ["", "good", "", "bad"]);
+    let joined = "ID,Answer,Question\n1,bad bad,LONG\n,,\nID,Answer,Question\n3,good good,LONG\n";
+    assert_eq!(predicted("joined.csv", joined, " --keep ID"), ["1,bad", ",", "3,good"]);
+    let capitals = "Answer,QUESTION\ngood good,LONG\n";
+    assert_eq!(predicted("capitals.csv", capitals, ""), ["good"]);
+    let lines = predicted("new.txt", "good, good\n\nbad\n", " --keep 1");
+    let kept = Vec::from_iter(lines.iter().map(|line| line.rsplit_once(',').unwrap().0));
+    assert_eq!(kept, ["\"good, good\"", "", "bad"]);
     fs::write(home.path("one.csv"), "question\nfilm\n").unwrap();
     assert!(home.run("predict --model pairs --data one.csv", 1).stderr.contains("question,answer"));
 }

@@ -1,7 +1,8 @@
 //! The data directory of a node whose program has named none.
 //!
 //! A voter whose key is deleted can never return, and a few such would stall their run for good. So the directory is
-//! removed only if the run no longer needs this node. Otherwise the next node of that run on this machine goes on there.
+//! removed only if the run no longer needs this node. Otherwise the next node that joins that run on this machine goes on
+//! there. A creator does not join, so it must open its directory.
 
 use std::path::{Path, PathBuf};
 
@@ -72,7 +73,9 @@ impl Drop for UnnamedFolder {
         let said = self.progress.as_ref().and_then(|progress| progress.borrow().is_needed);
         if said.unwrap_or(self.was_kept) {
             let path = self.path.display();
-            return tracing::info!("the run still needs this node's vote, so {path} is kept");
+            return tracing::info!(
+                "the run still needs this node's vote, so {path} is kept; `Run::open` goes on there"
+            );
         }
         let _ = std::fs::remove_dir_all(&self.path);
         // A folder that others use is not empty, and stays.

@@ -85,13 +85,24 @@ impl<'a> Sheet<'a> {
         }
     }
 
-    /// For each row without any value, the number of other rows after it. In a workbook, an empty row is only space.
-    pub(super) fn gaps(&self) -> Vec<usize> {
-        match &self.source {
+    /// For each row without any value, how many of the `read` rows follow. In a workbook, an empty row is only space.
+    pub(super) fn gaps(&self, read: usize) -> Vec<usize> {
+        let gaps = match &self.source {
             Source::Text(cells) => cells.gaps(),
             Source::Typed(grid) if self.has_names => grid.gaps(),
             Source::Typed(_) => Vec::new(),
+        };
+        let Some(first) = self.rows().next().filter(|_| !gaps.is_empty()) else { return gaps };
+        let is_names = Vec::from_iter(self.rows().map(|row| repeats(&row, &first)));
+        if is_names.len() <= read + 1 {
+            return gaps;
         }
+        // The rest of the rows repeat the names, and were not read.
+        let mut read_of_last = vec![0];
+        for is_names in is_names[1..].iter().rev() {
+            read_of_last.push(read_of_last[read_of_last.len() - 1] + usize::from(!is_names));
+        }
+        gaps.into_iter().filter_map(|after| read_of_last.get(after).copied()).collect()
     }
 
     /// The rows after the first one that help to tell whether it names the columns. Files that were joined have a few copies of it.

@@ -2,11 +2,11 @@
 
 use std::collections::{BTreeSet, VecDeque};
 
-use anyhow::{Context, Result};
+use anyhow::{Context, Result, bail, ensure};
 use rumormill::data::cells::canonical;
-use rumormill::data::file::DataFile;
+use rumormill::data::file::{DataFile, FileFormat};
 use rumormill::data::source::Content;
-use rumormill::data::{excerpt, listed, tabular};
+use rumormill::data::{Values, excerpt, listed, tabular, text};
 
 use super::args::PredictArgs;
 use crate::storage::file::write_atomically;
@@ -25,6 +25,23 @@ pub(super) struct Lines {
     empty: usize,
 }
 
+/// The cells of `--keep` in each row. The one column of a plain text is its whole line.
+fn kept_cells(
+    file: &DataFile,
+    content: Content,
+    args: &PredictArgs,
+    rows: usize,
+) -> Result<Vec<Vec<String>>> {
+    if !(content.is_text() && file.format == Some(FileFormat::Plain)) {
+        return Ok(tabular::cells(file, &args.columns(), &args.keep, rows)?);
+    }
+    ensure!(args.keep == ["1"], "a plain text has one column, its lines; write --keep 1");
+    let Values::Texts(lines) = text::read_unlabeled(file, &args.columns())?.values else {
+        bail!("no texts")
+    };
+    Ok(lines.into_iter().map(|line| vec![line]).collect())
+}
+
 impl Lines {
     /// The lines for this number of `rows` of a table, or of other data. `names` are those of a prediction's cells.
     pub(super) fn new(
@@ -35,11 +52,11 @@ impl Lines {
     ) -> Result<Lines> {
         let mut kept = vec![Vec::new(); rows];
         if !args.keep.is_empty() {
-            let (file, _) = table.context("--keep needs a table")?;
-            kept = tabular::cells(file, &args.columns(), &args.keep, rows)
-                .with_context(|| args.data.clone())?;
+            let (file, content) = table.context("--keep needs a table")?;
+            kept = kept_cells(file, content, args, rows).with_context(|| args.data.clone())?;
         }
-        let gaps = table.map(|(file, content)| file.gaps(&args.columns(), !content.is_text()));
+        let gaps =
+            table.map(|(file, content)| file.gaps(&args.columns(), !content.is_text(), rows));
         let mut lines = Lines {
             writer: csv::Writer::from_writer(Vec::new()),
             width: names.len(),

@@ -74,6 +74,12 @@ pub(super) fn run(path: &Path, args: &PredictArgs) -> Result<u8> {
     }
     write(&["prediction", "probability"], cells)?;
     let labels = of_texts(raw.labels);
+    let is_known =
+        |label: &String| trained.labels.iter().any(|class| canonical(class) == canonical(label));
+    if !args.keep.is_empty() && columns.label.is_none() && !labels.iter().any(is_known) {
+        // The other column of two is the one to keep, such as an id.
+        return Ok(0);
+    }
     warn_of_unknown(&trained.labels, &labels);
     if labels.iter().any(|label| !label.is_empty()) {
         let is_right = |(class, label): &(&usize, &String)| {
