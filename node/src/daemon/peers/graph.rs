@@ -48,7 +48,7 @@ pub(crate) fn vacancies_text(
     }
     if let Some(first) = free.first() {
         parts.push(format!(
-            "the run waits for {}: start each, as in `rumormill node --as {}`",
+            "the run waits for {}: start each with its name, as in `--as {}` for `rumormill node` or `rumormill join`",
             names(graph, free),
             graph.names[*first]
         ));
