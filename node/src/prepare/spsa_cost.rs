@@ -1,5 +1,5 @@
-//! What a round of SPSA costs a node. The factors are fitted to runs of 2 to 64 members, and
-//! `experiments/results/spsa` compares the announcements with the truth.
+//! What a round of SPSA costs a node. The factors are fitted to runs of 2 to 64 members.
+//! `experiments/results/spsa/measure.py` prints the announced cost of a run beside its true one.
 
 use std::hint::black_box;
 use std::sync::LazyLock;

@@ -174,7 +174,7 @@ impl MemberLine {
         let rounds = self.own.rounds_left_out.filter(|rounds| *rounds > 0);
         let rounds = rounds.map(|rounds| format!("in {rounds} of its rounds"));
         match (self.excluded_from_round, self.cause) {
-            (Some(round), Some(cause)) => format!("from round {round} on, by {cause}"),
+            (Some(round), Some(cause)) => format!("excluded from round {round} on, by {cause}"),
             _ if self.suspected || self.reason.is_some() => {
                 let why = self.reason.as_ref().map(|reason| format!(", because {reason}"));
                 let before = rounds.map(|rounds| rounds + "; ");
