@@ -3,6 +3,9 @@
 pub(crate) mod decoders;
 pub(crate) mod formats;
 pub(crate) mod golden;
+#[expect(dead_code, reason = "it only has to compile")]
+#[path = "../fixtures/released/0.8.0/library.rs"]
+mod library;
 pub(crate) mod manifests;
 mod protocol_20;
 pub(crate) mod protocol_21;

@@ -61,6 +61,9 @@
 //! the library, which `tests/library` opens.
 //!
 //! The program of `25a68e1` has made `fixtures/released/25a68e1/rows`, with the flags of `dae79ac/rows` and `--method spsa`.
+//!
+//! `fixtures/released/0.8.0/rows` has these flags, too. `spsa` beside it has those of `dae79ac/spsa`, but
+//! `--topology` with a ring of `n1` to `n4` instead of `--members`. `loss` is a run of the library with own and held-out rows.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::Permissions;
@@ -78,11 +81,11 @@ const FLAGS: &str = "--json --no-mdns --no-page --timeout 110 --listen 127.0.0.1
 
 /// What each release offered: flags by command, routes, metrics, Python functions, and the keys of `local --json` and of `run.toml`.
 /// From 0.4.0 on, they have only what is new.
-fn interfaces() -> [Value; 11] {
+fn interfaces() -> [Value; 12] {
     let read = |version: &str| std::fs::read(fixture(version).join("interface.json")).unwrap();
     [
         "36c5655", "0.2.0", "0.3.0", "0.4.0", "4d73954", "0.5.0", "dae79ac", "0.6.0", "037d562",
-        "0.7.0", "25a68e1",
+        "0.7.0", "25a68e1", "0.8.0",
     ]
     .map(|version| serde_json::from_slice(&read(version)).unwrap())
 }
@@ -289,6 +292,11 @@ fn small_unfinished_runs_of_spsa_from_0_7_0_verify_and_go_on() {
     verify_and_go_on(&fixture("25a68e1"), &["rows"]);
 }
 
+#[test]
+fn small_unfinished_runs_of_spsa_from_0_8_0_verify_and_go_on() {
+    verify_and_go_on(&fixture("0.8.0"), &["rows", "spsa"]);
+}
+
 /// Each of these endless runs must have the history that its release has computed, and go on for
 /// some heights.
 fn verify_and_go_on(release: &Path, names: &[&str]) {
@@ -415,7 +423,7 @@ fn an_old_regression_keeps_its_base_model() {
 #[test]
 #[ignore = "longer: takes a few seconds"]
 fn every_released_flag_is_there() {
-    // Release 0.7.0 has added no flags.
+    // Not every list has flags.
     for (command, flags) in interfaces().iter().filter_map(|all| all["flags"].as_object()).flatten()
     {
         let words = command.split(' ').filter(|word| *word != "rumormill");

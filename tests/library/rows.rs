@@ -1,8 +1,8 @@
 //! Own rows, and held-out ones.
 
-use rumormill_node::{Error, Loss, Run};
+use rumormill_node::{Error, Loss, Node, Run};
 
-use super::{ENDLESS, Regression, input, join, on_loopback, within_patience};
+use super::{ENDLESS, Regression, input, join, on_loopback, reach_round, within_patience};
 
 /// Rows that tell only of one of two weights: it should be 1.
 #[derive(Clone, Copy)]
@@ -53,5 +53,23 @@ fn held_out_rows_end_an_endless_run() {
         let node = on_loopback(run, site).start().await.unwrap();
         let weights = node.finished().await.unwrap();
         assert!((weights[0] - 1.0).abs() < 0.3, "{weights:?}");
+    });
+}
+
+#[test]
+fn an_unfinished_run_of_0_8_0_goes_on() {
+    let home = crate::compatibility::released::released("0.8.0/loss");
+    let [large, small] = [Site { weight: 0, rows: 1000 }, Site { weight: 1, rows: 40 }];
+    within_patience(async {
+        let run = Run::open(home.path("a")).unwrap().unwrap();
+        let creator = Node::builder(run, large).listen("127.0.0.1:0").stay(true);
+        let creator = creator.start().await.unwrap();
+        let before = creator.progress().await.unwrap();
+        assert!(before.round > 0 && before.members == 2, "{before:?}");
+        // The nodes listen on other ports now, so the friend needs a new ticket.
+        let builder = on_loopback(join(&creator).await, small);
+        let friend = builder.data_dir(home.path("b")).start().await.unwrap();
+        reach_round(&friend, before.round + 16).await;
+        assert_eq!(friend.progress().await.unwrap().members, 2);
     });
 }

@@ -1,5 +1,5 @@
 //! Pins the rules of protocols 20 to 24 by whole simulated runs. The digests are the ones that
-//! releases 0.3.0 to 0.7.0 compute.
+//! releases 0.3.0 to 0.8.0 compute.
 //!
 //! A soak compares nodes of one build, so it cannot notice a changed rule. Here, any change of a plan, a weight, a verdict or an
 //! encoding gives another digest. Such a change needs a new protocol version, or a setting in the manifest.
@@ -122,7 +122,8 @@ fn pinned(case: &str) -> &'static str {
         include_str!("../../../tests/fixtures/released/0.6.0/simulated.txt"),
         include_str!("../../../tests/fixtures/released/037d562/simulated.txt"),
         include_str!("../../../tests/fixtures/released/0.7.0/simulated.txt"),
-        include_str!("../../../tests/fixtures/released/25a68e1/simulated.txt")
+        include_str!("../../../tests/fixtures/released/25a68e1/simulated.txt"),
+        include_str!("../../../tests/fixtures/released/0.8.0/simulated.txt")
     )
     .lines();
     lines.filter_map(|line| line.split_once(' ')).find(|line| line.0 == case).expect(case).1
@@ -449,5 +450,56 @@ fn protocol_24_with_spsa_and_audits_on_thin_links() {
     assert_eq!(
         case.digests(|event| matches!(event, Event::Finished { .. })),
         pinned("protocol_24_with_spsa_and_audits_on_thin_links")
+    );
+}
+
+/// The settings of a run of SPSA in protocol 25. `spsa` adds to the method's own.
+fn spsa_25(spsa: &Value) -> Value {
+    let size = json!({"probes": 192, "rows": 2, "fixed": false, "width": -11});
+    json!({
+        "version": 25, "method": "spsa", "rounds": 160, "rounds_per_height": 8, "staleness": 2,
+        "slots_per_round": 512, "redundancy": 3, "selection": "nna", "step_auto": true, "guard": true,
+        "validation_rows": 6, "spsa": merged(size, spsa),
+    })
+}
+
+#[test]
+fn protocol_25_with_momenta_and_two_liars() {
+    let lies = &[FaultKind::SignFlip, FaultKind::Alie];
+    let case = Case { lies, ..Case::new(7, [300, 40], spsa_25(&json!({}))) };
+    assert_eq!(
+        case.digests(|event| matches!(event, Event::Finished { .. })),
+        pinned("protocol_25_with_momenta_and_two_liars")
+    );
+}
+
+#[test]
+fn protocol_25_with_spsa_on_own_rows_and_thin_links() {
+    let settings = merged(own_rows(), &spsa_25(&json!({})));
+    let case = Case { founders: 4, upload: 8e3, ..Case::new(5, [300, 40], settings) };
+    assert_eq!(
+        case.digests(|event| matches!(event, Event::Finished { .. })),
+        pinned("protocol_25_with_spsa_on_own_rows_and_thin_links")
+    );
+}
+
+#[test]
+fn protocol_25_with_a_costly_loss_and_dealt_rows() {
+    let spsa = json!({"row_parts": true, "costly": {"rounds": 160, "watched_rows": 6}});
+    let case = Case::new(4, [300, 40], merged(spsa_25(&spsa), &json!({"validation_rows": 0})));
+    assert_eq!(
+        case.digests(|event| matches!(event, Event::Finished { .. })),
+        pinned("protocol_25_with_a_costly_loss_and_dealt_rows")
+    );
+}
+
+#[test]
+#[ignore = "longer: takes a few seconds"]
+fn protocol_25_with_a_committee() {
+    let settings = spsa_25(&json!({"committee": true, "probes": 32}));
+    let case = Case::new(44, [30, 4], merged(settings, &json!({"rounds": 32})));
+    assert_eq!(
+        case.digests(|event| matches!(event, Event::Finished { .. })),
+        pinned("protocol_25_with_a_committee")
     );
 }
