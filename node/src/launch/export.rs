@@ -13,7 +13,6 @@ use crate::config::run_file::RunFile;
 use crate::daemon::compute::FinalModel;
 use crate::daemon::report::classes::ClassReport;
 use crate::daemon::report::measure::Measure;
-use crate::daemon::report::members;
 use crate::prepare::script::fixed_file;
 use crate::storage::export;
 use crate::storage::file::write_atomically;
@@ -33,8 +32,8 @@ pub(crate) fn export_folder(
     if let rumormill::model::objective::ModelSpec::Language(spec) = file.run.model.parse()? {
         let weights = file.node.inputs.weights.as_deref();
         super::language_export::export(weights, &spec, dataset, state, folder)?;
-        return members
-            .map_or(Ok(()), |json| write_atomically(&folder.join(members::FILE_NAME), json));
+        let path = folder.join(crate::daemon::report::members::FILE_NAME);
+        return members.map_or(Ok(()), |json| write_atomically(&path, json));
     }
     let (run, model) = (file.run.run_id().to_string(), file.run.model.clone());
     let fixed = fixed_file(&file.node.inputs);
