@@ -2,10 +2,11 @@
 
 python bbob.py rumormill|cma bbob|noisy PARAMETERS CALLS INSTANCES [NAME=NUMBER ...]
 
-The pairs are keywords of `rumormill.minimize`. It needs `coco-experiment` and `cma`. The score is the percentage of
-COCO's 51 targets, from 100 to 1e-8 above the least value, that the returned point reaches.
+The pairs are keywords of `rumormill.minimize`; pycma takes only `nodes`. It needs `coco-experiment` and `cma`. The score is
+the percentage of COCO's 51 targets, from 100 to 1e-8 above the least value, that the returned point reaches.
 """
 
+import math
 import sys
 from typing import Any
 
@@ -49,10 +50,13 @@ class Problem:
         return float(function._evalfull(x)[1] - least)
 
 
-def with_cma(problem: Problem, calls: int, seed: int) -> Any:
+def with_cma(problem: Problem, calls: int, seed: int, machines: int) -> Any:
+    """The usual population is rounded up to a multiple of the machines, so that none of them is idle."""
     import cma
 
-    search = cma.CMAEvolutionStrategy(problem.x0, SIGMA, {"seed": seed, "verbose": -9})
+    usual = 4 + int(3 * math.log(len(problem.x0)))
+    population = machines * math.ceil(usual / machines)
+    search = cma.CMAEvolutionStrategy(problem.x0, SIGMA, {"seed": seed, "verbose": -9, "popsize": population})
     while search.countevals + search.popsize <= calls and max(search.stds) > 1e-10:
         points = search.ask()
         search.tell(points, [problem(point) for point in points])
@@ -67,7 +71,7 @@ def main() -> None:
         for number in FUNCTIONS[suite]:
             problem = Problem(number, parameters, instance)
             if method == "cma":
-                x = with_cma(problem, calls, instance)
+                x = with_cma(problem, calls, instance, flags.get("nodes", 1))
             else:
                 settings: dict[str, Any] = {"evaluations": calls, "seed": instance, "workers": 1, "no_page": True} | flags
                 x = rumormill.minimize(problem, problem.x0, sigma=SIGMA, **settings).x

@@ -2,12 +2,14 @@
 
 Run it in the folder into which `../language/forward-only/write_data.py` has written the rows.
 `rival` as the program embeds the rows with transformers, and fits scikit-learn's logistic regression.
+With `--seconds`, it embeds only as many random training rows as that CPU time allows.
 """
 
 import argparse
 import csv
 import json
 import os
+import random
 import resource
 import subprocess
 import sys
@@ -54,7 +56,7 @@ def measure(args: argparse.Namespace, members: int, seed: int) -> list[float]:
     return [init_s, max(times_s[: members - args.liars]), json.loads(ended.stdout)["accuracy"]]
 
 
-def rival(args: argparse.Namespace) -> list[float]:
+def rival(args: argparse.Namespace, seed: int) -> list[float]:
     import torch
     from sklearn.linear_model import LogisticRegression
     from sklearn.preprocessing import StandardScaler
@@ -67,8 +69,8 @@ def rival(args: argparse.Namespace) -> list[float]:
     model = AutoModel.from_pretrained(args.model, dtype=torch.float32)
     template = CLASSIFIERS[args.task].template if args.decoder else "{}"
 
-    def embedded(path: Path) -> tuple[torch.Tensor, list[str]]:
-        rows = sorted(csv.DictReader(path.open()), key=lambda row: len(row["text"]))
+    def embedded(unsorted: list[dict[str, str]]) -> tuple[torch.Tensor, list[str]]:
+        rows = sorted(unsorted, key=lambda row: len(row["text"]))
         states = []
         for first in range(0, len(rows), 32):
             texts = [template.format(row["text"]) for row in rows[first : first + 32]]
@@ -80,8 +82,15 @@ def rival(args: argparse.Namespace) -> list[float]:
             states.append(last if args.decoder else (hidden * mask[..., None]).sum(1) / mask.sum(1, keepdim=True))
         return torch.cat(states), [row["label"] for row in rows]
 
+    train, test = (list(csv.DictReader(path.open())) for path in (args.train, args.test))
     began_s = time.process_time()
-    (x, y), (test_x, test_y) = embedded(args.train), embedded(args.test)
+    test_x, test_y = embedded(test)
+    if args.seconds:
+        # The held-out rows show what a row costs. Their own time does not count.
+        row_s = (time.process_time() - began_s) / len(test)
+        train = random.Random(seed).sample(train, min(len(train), round(args.seconds / row_s)))
+        began_s = time.process_time()
+    x, y = embedded(train)
     scaler = StandardScaler().fit(x)
     head = LogisticRegression(C=0.01, max_iter=1000).fit(scaler.transform(x), y)
     accuracy = head.score(scaler.transform(test_x), test_y)
@@ -96,6 +105,7 @@ def main() -> None:
     parser.add_argument("--decoder", action="store_true", help="the model needs a template and the labels' words")
     parser.add_argument("--members", type=int, nargs="+", default=[1, 4])
     parser.add_argument("--liars", type=int, default=0)
+    parser.add_argument("--seconds", type=float, help="the rival's CPU time for its training rows")
     parser.add_argument("--seeds", type=int, nargs="+", default=[1])
     args = parser.parse_args()
     args.train, args.test = (Path(file(args.task, split)).resolve() for split in ("train", "test"))
@@ -105,8 +115,9 @@ def main() -> None:
             with tempfile.TemporaryDirectory() as folder:
                 os.chdir(folder)
                 os.environ["XDG_DATA_HOME"] = folder
-                init_s, cpu_s, accuracy = rival(args) if args.program == "rival" else measure(args, members, seed)
-            case = f"{Path(args.program).name},{args.model.name},{args.task},{members},{args.liars},{seed}"
+                init_s, cpu_s, accuracy = rival(args, seed) if args.program == "rival" else measure(args, members, seed)
+            program = "timed-rival" if args.seconds else Path(args.program).name
+            case = f"{program},{args.model.name},{args.task},{members},{args.liars},{seed}"
             print(f"{case},{init_s:.1f},{cpu_s:.1f},{accuracy:.4f}", flush=True)
 
 
