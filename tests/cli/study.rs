@@ -394,6 +394,17 @@ fn ctrl_c_keeps_the_finished_runs_and_the_same_command_goes_on() {
     assert_eq!(read(&home, "study/runs.csv"), read(&home, "whole/runs.csv"));
 }
 
+#[test]
+fn the_other_methods_have_a_run_without_a_defense_too() {
+    let home = Home::new();
+    for method in ["sparse", "subspace"] {
+        // The sparse method has overlap only from 64 parameters on.
+        let flags = "--data clean.csv --model mlp:32 --rounds 16 --nodes 4 --faulty 1:sign-flip";
+        home.run(&format!("study {flags} --seeds 1 --method {method} --out {method}"), 0);
+        assert_eq!(read(&home, &format!("{method}/runs.csv")).lines().count(), 1 + 4);
+    }
+}
+
 fn assert_both_verdicts(case: &str, grade: &str) {
     let home = Home::empty();
     let line = format!("study --model softmax --seeds 1 --json {case}");

@@ -214,7 +214,11 @@ impl Runner {
 fn take_defense(manifest: &mut Manifest) {
     manifest.subspace.audit_permille = 0;
     match &mut manifest.sparse {
-        Some(sparse) => sparse.monna = false,
+        Some(sparse) => {
+            sparse.monna = false;
+            // With overlap, the judge counts the members' steps.
+            sparse.overlap = false;
+        }
         None => {
             manifest.subspace.overrides.rule = Some(Arc::new(Mean));
             manifest.subspace.overrides.is_unclipped = true;
