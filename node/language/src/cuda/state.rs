@@ -225,7 +225,8 @@ mod tests {
 
     use super::super::tests::gpu;
     use super::*;
-    use crate::view::{Source, WriteAll, places_in_view};
+    use crate::view::places::places_in_view;
+    use crate::view::{Source, WriteAll};
     use rumormill_base::id::{Round, RunId, Slot};
     use rumormill_base::sample::KeyedRng;
     use rumormill_model::direction::{Direction, PAGE_SLOTS};
