@@ -321,6 +321,10 @@ mod tests {
             let case = Case::draw(seed, flags).unwrap();
             let mut run = case.prepare().unwrap();
             run.manifest.version = version;
+            if version == REFERENCES_VERSION {
+                // That release's manifests lack this setting, and a run's draws follow from its manifest.
+                run.manifest.subspace.parameters = 0;
+            }
             case.simulate(&run).unwrap().honest_excluded
         };
         // The older rules fail on the second table only with rounds as long as they had.
