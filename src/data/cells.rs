@@ -42,7 +42,8 @@ pub struct Columns {
     /// Whether columns are read as release 0.7.0 did it: a cell of the first line wins over a column's number, and nothing
     /// marks where the texts of a pair meet.
     pub prefers_names: bool,
-    /// The columns of texts that a model was trained on ([`TableHead::texts`](crate::TableHead::texts)). They count unless `text` names others.
+    /// The columns of texts that a model was trained on
+    /// ([`TableHead::texts`](crate::TableHead::texts)). They count unless `text` names others.
     pub trained_texts: Vec<String>,
 }
 

@@ -239,7 +239,8 @@ impl DataFile {
         }
     }
 
-    /// Where its table has rows without any value, which all readers leave out: for each, how many of the `read` rows follow.
+    /// Where its table has rows without any value, which all readers leave out: for each, how many
+    /// of the `read` rows follow.
     pub fn gaps(&self, columns: &Columns, of_numbers: bool, read: usize) -> Vec<usize> {
         match self.format {
             Some(FileFormat::Plain | FileFormat::Libsvm) => Vec::new(),

@@ -20,7 +20,8 @@ use super::{Raw, Scaling, TableHead, Values, excerpt, listed};
 /// Minimum length of a row of running text, in bytes. The row ends with the line in which it reaches this length.
 pub const PASSAGE_LEN: usize = 256;
 
-/// What stands between the texts of a row that has several. Unicode keeps it for such uses. A model reads a line break there.
+/// What stands between the texts of a row that has several. Unicode keeps it for such uses. A model
+/// reads a line break there.
 pub const JOINT: char = '\u{fdd0}';
 
 /// Default names of the column of texts.
@@ -99,7 +100,8 @@ pub fn parse(bytes: &[u8], format: FileFormat, columns: &Columns) -> Result<Raw,
     read(&DataFile::new(bytes.to_vec(), Some(format)), columns)
 }
 
-/// Reads texts for a trained model. Labels and texts may be missing, and then they are empty. In running text, every line is a row.
+/// Reads texts for a trained model. Labels and texts may be missing, and then they are empty. In
+/// running text, every line is a row.
 ///
 /// # Errors
 /// As for [`read`].

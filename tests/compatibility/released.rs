@@ -63,7 +63,8 @@
 //! The program of `25a68e1` has made `fixtures/released/25a68e1/rows`, with the flags of `dae79ac/rows` and `--method spsa`.
 //!
 //! `fixtures/released/0.8.0/rows` has these flags, too. `spsa` beside it has those of `dae79ac/spsa`, but
-//! `--topology` with a ring of `n1` to `n4` instead of `--members`. `loss` is a run of the library with own and held-out rows.
+//! `--topology` with a ring of `n1` to `n4` instead of `--members`. `loss` is a run of the library
+//! with own and held-out rows.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::Permissions;

@@ -1,9 +1,11 @@
-//! Whether a parameter was still on its way when its run ended. With a sigma far below its size, it may need more calls than a run has.
+//! Whether a parameter was still on its way when its run ended. With a sigma far below its size, it
+//! may need more calls than a run has.
 
 /// Between this number of points and twice as many are kept.
 const POINTS: usize = 8;
 
-/// A parameter is on its way if the run's second half has moved it by this number of sigmas, and by this part of its whole way.
+/// A parameter is on its way if the run's second half has moved it by this number of sigmas, and by
+/// this part of its whole way.
 const SIGMAS_MIN: f64 = 3.0;
 const PART_MIN: f64 = 0.02;
 

@@ -142,8 +142,8 @@ fn use_32_bits(config: &mut Map<String, Value>) {
     }
 }
 
-/// Names the class that reads `tokenizer.json` as it is. That of a family builds its own rules for splitting. The generic one
-/// has no default marks, so the file must name them.
+/// Names the class that reads `tokenizer.json` as it is. That of a family builds its own rules for
+/// splitting. The generic one has no default marks, so the file must name them.
 fn use_tokenizer_file(config: &mut Map<String, Value>) {
     if config.contains_key("eos_token") {
         config.insert("tokenizer_class".into(), "PreTrainedTokenizerFast".into());

@@ -40,8 +40,8 @@ impl SpoiledRows {
     }
 }
 
-/// A row whose loss is not finite twice, while that of others is. Each call has as many rows as the batch, since some layers
-/// refuse few.
+/// A row whose loss is not finite twice, while that of others is. Each call has as many rows as the
+/// batch, since some layers refuse few.
 fn culprit(batch: &[u32], mut loss: impl FnMut(&[u32]) -> f64) -> Option<u32> {
     let mut is_finite = |rows: &[u32]| {
         loss(&Vec::from_iter(rows.iter().copied().cycle().take(batch.len()))).is_finite()

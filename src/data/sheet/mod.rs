@@ -92,7 +92,10 @@ impl<'a> Sheet<'a> {
             Source::Typed(grid) if self.has_names => grid.gaps(),
             Source::Typed(_) => Vec::new(),
         };
-        let Some(first) = self.rows().next().filter(|_| !gaps.is_empty()) else { return gaps };
+        if gaps.is_empty() {
+            return gaps;
+        }
+        let Some(first) = self.rows().next() else { return gaps };
         let is_names = Vec::from_iter(self.rows().map(|row| repeats(&row, &first)));
         if is_names.len() <= read + 1 {
             return gaps;
