@@ -234,6 +234,36 @@ def test_a_script_that_goes_on_from_many_steps_watches_its_rows_first(ample_time
     assert steps_with_the_rule(drawn(1500), earlier_steps=400) == []
 
 
+def matrices_after_thawing(frozen_layers, rows):
+    """The number of matrices that have the rule, in the step before the layers thaw and at the end."""
+    model = nn.Sequential(nn.Linear(48, 32), nn.Linear(32, 32), nn.Linear(32, 2))
+    model[:frozen_layers].requires_grad_(False)
+    optimizer = torch.optim.SGD(model.parameters(), 1e-3)
+    rule = Orthogonalizer(Weights({"": model}, [optimizer]), Group())
+    rule.is_wanted = True
+    counts = []
+    for step, batch in enumerate(drawn(rows)):
+        if step == 150:
+            model.requires_grad_(True)
+        model(batch).mean().backward()
+        rule.before_step(optimizer, set(map(id, model.parameters())))
+        optimizer.step()
+        rule.after_step()
+        if step % 10 == 0:
+            rule.before_cut([])
+        counts.append(len(rule.matrices or ()))
+    rule.close()
+    return counts[149], counts[-1]
+
+
+@pytest.mark.parametrize("frozen_layers", [1, 2])
+def test_layers_that_thaw_get_the_rule_if_the_rows_are_still_fresh(frozen_layers, ample_time, monkeypatch, capsys):
+    monkeypatch.setenv("RUMORMILL_UNFREEZE", "1")
+    assert matrices_after_thawing(frozen_layers, rows=50_000) == (2 - frozen_layers, 2)
+    assert capsys.readouterr().err.count("are orthogonalized") == 1
+    assert matrices_after_thawing(frozen_layers, rows=640) == (0, 0)
+
+
 def test_rows_that_cannot_be_seen_leave_the_optimizer_alone(ample_time, capsys):
     model = nn.Sequential(OrderedDict(_orig_mod=nn.Sequential(nn.Linear(48, 32), nn.Linear(32, 2))))
     assert steps_with_the_rule(drawn(50_000, 20), model) == []

@@ -101,9 +101,12 @@ class Orthogonalizer:
         self.is_forced = False
         # Whether the node asks for it in this round, and the steps that were taken before its rows were watched.
         self.is_wanted, self.earlier_steps = False, 0
-        # `None` before it begins, and empty after its end. Until it begins, it collects the parameters of optimizers.
+        # `None` while it collects the parameters of optimizers. Empty if it has ended, or waits for layers to thaw.
         self.matrices: list[Matrix] | None = None
         self.held, self.calls = set[int](), 0
+        self.has_ended = False
+        # The number of frozen parameters at the last cut.
+        self.frozen = weights.frozen()
         # The matrices of the step that is under way.
         self.open: list[Matrix] = []
         self.rows: Freshness | None = None
@@ -154,7 +157,9 @@ class Orthogonalizer:
         if self.calls <= STEPS or (self.rows and not self.rows.has_watched_enough()):
             return
         if not self.values():
-            self.close()
+            self.matrices = []
+            if not self.weights.frozen():
+                self.close()
             self.state = "are not orthogonalized: the model has no wide hidden layer that could gain"
         elif self.rows and not self.group.share(self.rows.is_seen()):
             self.stop("rumormill cannot tell how often the script repeats its data", can_be_forced=True)
@@ -181,6 +186,7 @@ class Orthogonalizer:
 
     def before_cut(self, places: Iterable[int]) -> None:
         """Corrects the matrices that are about to be sent, so that the others hear of that now."""
+        self.follow_thawing()
         if not self.matrices:
             return
         ids = {id(self.weights.trained.get(self.weights.names[place])) for place in places}
@@ -189,6 +195,16 @@ class Orthogonalizer:
             if is_due and not self.open and not matrix.has_moved() and self.has_time(EARLY_PART):
                 with self.stopwatch.running(matrix.sum.device, matrix.sum.shape):
                     matrix.correct()
+
+    def follow_thawing(self) -> None:
+        """If the script has unfrozen layers, watches a few steps again, and then chooses the matrices anew."""
+        if self.has_ended or self.open:
+            return
+        before = self.frozen
+        self.frozen = self.weights.frozen()
+        if self.frozen < before and self.matrices is not None:
+            # The first call has begun to watch the rows, and that goes on.
+            self.matrices, self.calls = None, 1
 
     def has_time(self, part: float = 1) -> bool:
         return self.group.share(self.stopwatch.seconds < part * TIME_SHARE * (time.monotonic() - self.began))
@@ -219,20 +235,22 @@ class Orthogonalizer:
         when = "no longer" if self.matrices else "not"
         is_news = bool(self.matrices or self.values())
         self.close()
-        self.state = f"are {when} orthogonalized, because {reason}" + "; --orthogonalize forces it" * can_be_forced
+        state = f"are {when} orthogonalized, because {reason}" + "; --orthogonalize forces it" * can_be_forced
         if is_news:
-            self.tell(self.state)
+            self.tell(state)
+        self.state = state
 
     def close(self) -> None:
         """Ends for good, and lets go of the model."""
         if self.rows:
             self.rows.close()
         self.matrices, self.open, self.rows = [], [], None
+        self.has_ended = True
 
     def tell(self, state: str) -> None:
-        self.state = state
-        if is_first_rank():
+        if state != self.state and is_first_rank():
             print(f"note: your script's steps {state}", file=sys.stderr)
+        self.state = state
 
 
 def hidden_matrices(weights: Weights) -> list[Tensor]:
