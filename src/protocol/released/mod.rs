@@ -26,6 +26,7 @@ const RELEASE_0_7: Ruleset = Ruleset {
     momenta: false,
     capped_voters: false,
     numbered_columns: false,
+    subspace: SubspaceRuleset { awaited_arrivals: false, ..Ruleset::PRESENT.subspace },
     ..Ruleset::PRESENT
 };
 

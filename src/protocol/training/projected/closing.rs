@@ -7,6 +7,10 @@
 //! with private rows [for each member](super::awaiting). Closing is local and tentative: records that come
 //! later change coefficients ([`super::rounds`]).
 //!
+//! With local steps, the patience time begins anew with each member's first records of the round. It is meant for members that
+//! are away, and on a sparse graph, records arrive one hop after another. A round that closed without them would begin the
+//! next paths at an old model, and outer momentum would make that oscillate. Each member can prolong a round only once.
+//!
 //! A follower measures nothing. Its rounds wait for a member that does. Otherwise followers would use up a run without training.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -43,6 +47,8 @@ const FOLLOWER_PATIENCE_S: f64 = 600.0;
 pub(super) struct Closing {
     /// When the round before it was closed.
     pub(super) since: Time,
+    /// The members that have sent in the oldest open round, if they prolong its patience time.
+    arrivals: Arrivals,
     /// When the grace time of the oldest open round ends, once half of its quotas are here.
     pub(super) grace_due: Option<Time>,
     /// Mean time between the ends of rounds, in seconds.
@@ -54,6 +60,13 @@ pub(super) struct Closing {
     tally: Option<Holdings>,
     /// Changes of each open height's ledger that the tally knows.
     seen: BTreeMap<u64, usize>,
+}
+
+/// How many members have sent records of a round, and when the last of them began to.
+#[derive(Debug, Default)]
+struct Arrivals {
+    members: usize,
+    last_at: Time,
 }
 
 /// How much of a round is held. The ledger's changes keep it up to date, so that not all members are counted at every
@@ -86,6 +99,14 @@ impl Holdings {
 }
 
 impl Closing {
+    fn note_arrivals(&mut self, now: Time) {
+        let held = self.tally.iter().flat_map(|tally| &tally.held);
+        let members = held.filter(|records| **records > 0).count();
+        if members > self.arrivals.members {
+            self.arrivals = Arrivals { members, last_at: now };
+        }
+    }
+
     /// How long the oldest open round waits after the first half of its quotas.
     fn grace(&self, round_trip_s: impl Fn() -> f64) -> Time {
         let quotas = self.tally.iter().flat_map(|tally| &tally.quotas);
@@ -110,6 +131,9 @@ impl ProjectedTraining {
             let round = self.rounds.closed;
             let Some([held, wanted]) = self.count(run, deciding, round) else { break };
             let manifest = &run.rules.manifest;
+            if manifest.has_local_steps() && manifest.ruleset().subspace.awaited_arrivals {
+                self.closing.note_arrivals(now);
+            }
             let has_barrier = manifest.subspace.staleness == 1 && !manifest.has_local_steps();
             let may_close = 16 * held >= wanted * if has_barrier { BARRIER_16 } else { ENOUGH_16 };
             let is_in_vain = self.follows_in_vain(run, deciding)
@@ -279,6 +303,7 @@ impl ProjectedTraining {
         self.closing.pace_s =
             Some(self.closing.pace_s.map_or(took, |mean| mean + (took - mean) / 16.0));
         self.closing.since = now;
+        self.closing.arrivals = Arrivals::default();
         self.closing.grace_due = None;
         self.worker.round_ended(round, now);
         self.rounds.dirty.insert(round);
@@ -293,7 +318,8 @@ impl ProjectedTraining {
         let is_open = self.rounds.closed < deciding.state().rounds(&run.rules.manifest);
         let height = run.rules.height_of(self.rounds.closed);
         let is_known = deciding.settings(height).is_some();
-        (is_open && is_known).then(|| self.closing.since + self.patience(run, deciding))
+        let since = self.closing.since.max(self.closing.arrivals.last_at);
+        (is_open && is_known).then(|| since + self.patience(run, deciding))
     }
 
     /// The patience time: at least six times as long as this node's part of a round. It doubles with each round that
