@@ -107,11 +107,15 @@ def test_the_last_member_serves_the_model_and_one_that_knows_the_end_says_so(per
     server.interrupt().end()
 
 
+@pytest.mark.parametrize("link", ["silent", "lost"])
 @pytest.mark.slow
-def test_a_friend_that_is_cut_off_in_the_last_seconds_gets_the_final_model(person):
-    (anna, share, _), (ben, join, _) = pair(person, STEPS="400")
+def test_a_friend_that_is_cut_off_in_the_last_seconds_gets_the_final_model(person, link):
+    # It takes 50 s until a frozen node counts as away. The script must not end by itself before that.
+    (anna, share, _), (ben, join, _) = pair(person, STEPS="2500")
     os.kill(join.process.pid, signal.SIGSTOP)
-    share.line("Ben is away")
+    if link == "lost":
+        share.line("Ben is away")
+    assert "to give it the final model" not in share.said()
     for each in anna, ben:
         (each.folder / "hurry").touch()
     share.line("to give it the final model")
