@@ -7,9 +7,10 @@
 //! with private rows [for each member](super::awaiting). Closing is local and tentative: records that come
 //! later change coefficients ([`super::rounds`]).
 //!
-//! With local steps, the patience time begins anew with each member's first records of the round. It is meant for members that
-//! are away, and on a sparse graph, records arrive one hop after another. A round that closed without them would begin the
-//! next paths at an old model, and outer momentum would make that oscillate. Each member can prolong a round only once.
+//! With local steps, the patience time begins anew with each member's first records of the round.
+//! It is meant for members that are away, and on a sparse graph, records arrive one hop after
+//! another. A round that closed without them would begin the next paths at an old model, and outer
+//! momentum would make that oscillate. Each member can prolong a round only once.
 //!
 //! A follower measures nothing. Its rounds wait for a member that does. Otherwise followers would use up a run without training.
 
