@@ -161,8 +161,9 @@ fn five_hosts_find_their_neighbors_by_mdns_and_survive_a_kill() {
     };
     let mut nodes = Vec::from_iter((0..4).map(|host| start(host, &["--as", NAMES[host]])));
     nodes.push(start(4, &["--as", "yew", "--faulty", "sign-flip"]));
-    nodes[0].wait_for("yew is left out");
-    nodes[2].wait_for(&certified(3));
+    // Audits always end in this line. They may be so quick that no warning comes before it.
+    nodes[0].wait_for("yew is excluded");
+    nodes[2].wait_for("yew is excluded");
     nodes[2].signal("KILL");
     nodes.remove(2).end();
     let before = number(&ask(&home, "status", "oak")["certified"]);
