@@ -10,6 +10,7 @@ mod existing;
 pub mod lab;
 pub mod language;
 pub(crate) mod loss;
+mod memory;
 pub(crate) mod method;
 mod new_run;
 pub mod own_rows;

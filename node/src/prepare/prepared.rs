@@ -202,70 +202,14 @@ impl Prepared {
         if let Some(cost) = self.spsa_cost(members) {
             return cost.sent;
         }
+        (self.gradients_per_round(members, only_probes) + RECORD * members) as f64
+    }
+
+    /// The projected gradients that all members send in a round of the subspace method.
+    pub(super) fn gradients_per_round(&self, members: usize, only_probes: bool) -> usize {
         let times = usize::from(self.manifest.subspace.redundancy).min(members);
         let slots = self.manifest.subspace.slots_per_round as usize;
-        let grads = times * if only_probes { slots.min(members * PROBES) } else { slots };
-        (grads + RECORD * members) as f64
-    }
-
-    /// About how much memory a process with this many nodes needs, in bytes: what it has used so far, a cache, forward passes, and for each
-    /// node a model, what it trails behind, and any backward pass.
-    pub fn memory(&self, nodes: usize) -> usize {
-        let shared = self.task.objective().map_or(0, |objective| match self.manifest.spsa {
-            Some(_) => objective.cache_memory() + objective.pass_memory(),
-            // A backward pass needs more.
-            None => objective.cache_memory(),
-        });
-        crate::system::memory::peak().unwrap_or(0) + shared + nodes * self.node_memory(nodes)
-    }
-
-    fn node_memory(&self, members: usize) -> usize {
-        let (base, batch) = (&self.task.base, self.manifest.batch as usize);
-        let differentiated = self.task.objective().ok().filter(|_| self.manifest.spsa.is_none());
-        let pass = differentiated.map_or(0, |objective| objective.grads_memory(batch));
-        if self.spec.is_built_in()
-            && let Some(cost) = self.spsa_cost(members)
-        {
-            // Two models, and the weights and the perturbation of batched probes, each with a copy.
-            return 24 * base.layout().dim() + cost.memory + NODE_MEMORY;
-        }
-        let (parameter, records) = match &self.manifest.sparse {
-            // The agreed model, the weights, the residual and AdamW's moments take 20 bytes. The others are copies, as measured.
-            Some(sparse) => {
-                let reach = self.manifest.reach();
-                let rounds = (reach.rollback + reach.end + 3).min(self.manifest.rounds);
-                // Orthogonalizing needs the sums, and four copies of one matrix.
-                let parameter = if sparse.orthogonalize { 44 + 20 } else { 44 };
-                (parameter, (rounds * sparse.round_bytes(members.clamp(4, SENDERS_MAX))) as usize)
-            }
-            None => (12, SLOT_MEMORY * self.manifest.subspace.slots_per_round as usize),
-        };
-        parameter * base.layout().dim() + pass + records + NODE_MEMORY
-    }
-
-    /// Checks that this machine can hold this many nodes of the sparse method.
-    ///
-    /// # Errors
-    /// The model has no backward pass, or memory is lacking.
-    pub fn check_sparse(&self, nodes: usize) -> Result<()> {
-        if !self.task.objective()?.is_differentiable() {
-            bail!(
-                "the sparse method needs a backward pass, which this model lacks on this device; a run of --method subspace needs none"
-            );
-        }
-        let (needed, gib) =
-            (nodes * self.node_memory(nodes), |bytes: usize| bytes as f64 / f64::from(1 << 30));
-        match crate::system::memory::available().filter(|free| *free < needed) {
-            Some(free) => bail!(
-                "the sparse method needs about {:.1} GiB of memory for {} parameters, but {:.1} GiB are free; use {}a smaller model, \
-                 or --method subspace",
-                gib(needed),
-                self.task.base.layout().dim(),
-                gib(free),
-                if nodes > 1 { "fewer --nodes, " } else { "" }
-            ),
-            None => Ok(()),
-        }
+        times * if only_probes { slots.min(members * PROBES) } else { slots }
     }
 }
 
@@ -274,12 +218,6 @@ pub(crate) const EVALUATION_SHARE: f64 = 0.2;
 
 /// The most seconds of one core that a member's exchanges take in a round.
 const EXCHANGE_S: f64 = 0.01;
-
-/// What a node needs for its connections, in bytes.
-const NODE_MEMORY: usize = 4 << 20;
-
-/// What a node needs for the records of each slot, in bytes. It keeps those of some heights.
-const SLOT_MEMORY: usize = 2 << 10;
 
 /// The model, with what this node has of its own: weights, device and scorer.
 pub(super) fn model(

@@ -10,6 +10,8 @@ use rumormill::model::direction::PAGE_SLOTS;
 use rumormill::run::manifest::Manifest;
 use rumormill::spsa::size::{LinkTimes, ProbeTimes, RoundPlan, RoundSize};
 
+use crate::prepare::memory;
+
 /// The seconds in which this machine checks a signature. It is the unit of the protocol's work.
 static SIGNATURE_S: LazyLock<f64> = LazyLock::new(|| {
     let keys = Keys::from_seed(&[1; 32]);
@@ -35,11 +37,6 @@ const RECORD_OVERHEAD: f64 = 100.0;
 
 /// On a ring, a few records arrive from both sides.
 const RING_COPIES: f64 = 1.1;
-
-/// The heights whose updates a node keeps besides those that it may take back, and the heights whose
-/// records it keeps, with their copies.
-const UPDATE_HEIGHTS: u64 = 18;
-const RECORD_HEIGHTS: u64 = 80;
 
 /// The bytes of memory for a slot of an update, and for all that the defense keeps of a pair of members.
 const SLOT_MEMORY: usize = 11;
@@ -79,9 +76,6 @@ impl SpsaCost {
         let members = manifest.senders_of(members);
         let bytes = members * probes;
         let protocol = EXCHANGES_WORK + MEMBER_WORK * members as f64 + BYTE_WORK * bytes as f64;
-        let rounds = |heights: u64| {
-            (heights * u64::from(manifest.rounds_per_height)).min(manifest.rounds) as usize
-        };
         let update =
             SLOT_MEMORY * (manifest.subspace.slots_per_round as usize).min(bytes.max(PAGE_SLOTS));
         Some(SpsaCost {
@@ -89,8 +83,7 @@ impl SpsaCost {
             probing_s,
             probes: bytes,
             sent: RING_COPIES * (members - 1) as f64 * (probes as f64 + RECORD_OVERHEAD),
-            memory: rounds(UPDATE_HEIGHTS + manifest.revocable()) * update
-                + rounds(RECORD_HEIGHTS) * bytes
+            memory: memory::of_past_rounds(manifest, update, bytes)
                 + PAIR_MEMORY * members * members / 2,
         })
     }

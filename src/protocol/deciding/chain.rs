@@ -8,14 +8,18 @@ use super::super::run::Run;
 use super::super::run_state::{RunState, Snapshot};
 use super::super::{Cache, KEPT_HEIGHTS, OPEN_HEIGHTS, Rules, SPARE_HEIGHTS};
 use crate::base::id::{Height, NodeId, Origin};
-use crate::consensus::block::{CertifiedBlock, ChainDigest};
+use crate::consensus::block::{CertifiedBlock, ChainDigest, MODEL_EVERY};
 
 /// The state of the run, and those before it.
 pub struct Chain {
     /// The state after all certified heights.
     state: Arc<RunState>,
-    /// The states before it, for snapshots and for neighbors that are a little behind.
+    /// The digest chains before it, for neighbors that are a little behind.
+    digests: BTreeMap<u64, ChainDigest>,
+    /// The states before it of which snapshots are made. Others are not kept, as their momenta are large.
     earlier: BTreeMap<u64, Arc<RunState>>,
+    /// The state before members were excluded in the height that is being certified.
+    before_exclusions: Option<Arc<RunState>>,
     /// Number of heights in the first state.
     built_on: u64,
 }
@@ -23,7 +27,14 @@ pub struct Chain {
 impl Chain {
     /// A chain that begins with this state: that of the founders, or of a snapshot.
     pub(super) fn new(state: RunState) -> Chain {
-        Chain { built_on: state.certified(), state: Arc::new(state), earlier: BTreeMap::new() }
+        let known = |height| Some((height, state.chain_after(height)?));
+        Chain {
+            digests: (0..state.certified()).rev().map_while(known).collect(),
+            earlier: BTreeMap::new(),
+            before_exclusions: None,
+            built_on: state.certified(),
+            state: Arc::new(state),
+        }
     }
 
     /// Holds the first state of the run once for all nodes of a process.
@@ -38,14 +49,20 @@ impl Chain {
     /// Excludes members that have contradicted themselves in the height that is being certified.
     pub(super) fn exclude(&mut self, equivocators: &[Origin]) {
         let without = Arc::new(self.state.without(equivocators));
-        self.earlier.insert(self.certified(), std::mem::replace(&mut self.state, without));
+        self.before_exclusions = Some(std::mem::replace(&mut self.state, without));
     }
 
     /// Adds the state after one more height. Returns the state before it.
     pub(super) fn push(&mut self, next: Arc<RunState>) -> Arc<RunState> {
         let before = std::mem::replace(&mut self.state, next);
-        let before = Arc::clone(self.earlier.entry(before.certified()).or_insert(before));
-        self.earlier = self.earlier.split_off(&self.oldest().saturating_sub(SPARE_HEIGHTS));
+        let before = self.before_exclusions.take().unwrap_or(before);
+        self.digests.insert(before.certified(), before.chain());
+        if before.certified().is_multiple_of(MODEL_EVERY) {
+            self.earlier.insert(before.certified(), Arc::clone(&before));
+        }
+        let oldest = self.oldest().saturating_sub(SPARE_HEIGHTS);
+        self.digests = self.digests.split_off(&oldest);
+        self.earlier = self.earlier.split_off(&oldest);
         before
     }
 
@@ -116,24 +133,27 @@ impl Chain {
             return Some(self.state.chain());
         }
         let oldest = self.oldest().saturating_sub(SPARE_HEIGHTS);
-        let known = || self.earlier.values().next().unwrap_or(&self.state);
-        let found = self.earlier.get(&certified.0).map(|state| state.chain());
-        found.or_else(|| known().chain_after(certified.0)).filter(|_| certified.0 >= oldest)
+        self.digests.get(&certified.0).copied().filter(|_| certified.0 >= oldest)
     }
 
     /// The snapshot after `certified` heights. `heights` must be the last [`Rules::looked_back`] of them, in order.
-    /// Returns `None` if they are not, or if `certified` is too early or too late.
+    /// Returns `None` if they are not, or if `certified` is neither all heights nor one of the last
+    /// multiples of [`MODEL_EVERY`].
     pub fn snapshot(
         &self,
         rules: &Rules,
         certified: Height,
         heights: Vec<CertifiedBlock>,
     ) -> Option<Snapshot> {
-        let state = match certified.0 == self.certified() {
-            true => &self.state,
-            false => self.earlier.get(&certified.0)?,
-        };
-        Snapshot::new(rules, state, heights)
+        Snapshot::new(rules, self.state_after(certified)?, heights)
+    }
+
+    /// The state after `certified` heights, if it is kept.
+    pub(super) fn state_after(&self, certified: Height) -> Option<&Arc<RunState>> {
+        match certified.0 == self.certified() {
+            true => Some(&self.state),
+            false => self.earlier.get(&certified.0),
+        }
     }
 
     /// Number of heights before the snapshot with which the log began. It is zero without a snapshot.

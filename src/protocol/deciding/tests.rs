@@ -62,6 +62,15 @@ fn old_chains_are_known_for_a_while() {
     }
 }
 
+/// A state may hold megabytes of momenta.
+#[test]
+fn only_the_states_of_snapshots_are_kept() {
+    let run = run_of_four(0, 200);
+    let chain = Deciding::after(&run, 50).chain;
+    let kept = |certified: &u64| chain.state_after(Height(*certified)).is_some();
+    assert_eq!(Vec::from_iter((0..60).filter(kept)), [32, 48, 50]);
+}
+
 /// It has signed ballots in a decision, and its log does not contain them.
 #[test]
 fn a_voter_that_has_forgotten_its_ballots_casts_no_more_in_that_height() {

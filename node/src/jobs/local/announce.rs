@@ -138,7 +138,7 @@ pub(super) fn announce(plan: &LocalPlan) {
     };
     say!(
         "this {time}needs about {} MB of memory; each node sends {} {sent}",
-        prepared.memory(nodes) / 1_000_000,
+        prepared.memory(nodes, only_probes) / 1_000_000,
         if manifest.sparse.is_some() { "at most about" } else { "about" },
     );
     let timeout_s = args.timeout_s(seconds);
