@@ -136,7 +136,9 @@ pub(super) fn lines(protocol: &Protocol, names: &Names) -> Vec<FindingLine> {
         let attended @ MemberAttendance { judged, flagged, .. } = state.attendance_of(origin);
         let finding = attended.named()?;
         let [judged, flagged] = [judged, flagged].map(|heights| rounds(protocol, heights));
-        let when = format!("in {flagged} of its {judged} rounds");
+        // The table of members counts single records, so its number may differ a little.
+        let about = if protocol.manifest().rounds_per_height > 1 { "about " } else { "" };
+        let when = format!("in {about}{flagged} of its {judged} rounds");
         let text = match Cause::of(state, origin) {
             Some(cause) => {
                 format!("{} is left out {when}: {}", names.label(member), cause.reason())
