@@ -537,17 +537,18 @@ impl Protocol {
             && self.neighbors.greeted().any(|(_, certified)| certified < self.certified())
     }
 
-    /// Whether a member that has not withdrawn lacks the last model, and may still come for it. Either its link was lost within
-    /// `patience`, or it has fallen silent in a run whose scripts have ended.
-    pub fn owes_the_model(&self, patience: Time, now: Time) -> bool {
+    /// The members that have not withdrawn, lack the last model, and may still come for it. Either their
+    /// links were lost within `patience`, or they have fallen silent in a run whose scripts have ended.
+    pub fn owed_the_model(&self, patience: Time, now: Time) -> Vec<NodeId> {
         let state = self.state();
         let voters = state.voters();
-        let lacks_it = |(id, certified): (&NodeId, u64)| {
+        let lacks_it = |&(id, certified): &(&NodeId, u64)| {
             let works = |origin| voters.is_candidate(origin) && !voters.is_resting(origin);
             certified < self.certified() && state.roster().origin(id).is_some_and(works)
         };
-        let is_one_silent = state.stage().is_paused() && self.neighbors.greeted().any(lacks_it);
-        is_one_silent || self.neighbors.lost_within(patience, now).any(lacks_it)
+        let linked = self.neighbors.greeted().filter(|_| state.stage().is_paused());
+        let all = linked.chain(self.neighbors.lost_within(patience, now));
+        all.filter(lacks_it).map(|(id, _)| *id).collect()
     }
 
     /// Tells the protocol the [digest](crate::consensus::block::model_digest) of the model after `certified` heights with this

@@ -125,6 +125,14 @@ def test_a_friend_that_is_cut_off_in_the_last_seconds_gets_the_final_model(perso
     assert steps_of(join)[-1][1] >= steps_of(share)[-1][1] - 1
 
 
+@pytest.mark.slow
+def test_a_friend_that_is_frozen_but_still_linked_at_the_end_is_named(person):
+    (anna, share, _), (_, join, _) = pair(person, STEPS="2500")
+    os.kill(join.process.pid, signal.SIGSTOP)
+    (anna.folder / "hurry").touch()
+    assert "Ben may lack the final model" in share.end()
+
+
 @pytest.mark.parametrize("flags", ["--max-steps 300", "--no-overlap"])
 @pytest.mark.slow
 def test_a_script_ends_although_the_creator_has_died(person, flags):

@@ -32,7 +32,7 @@ impl Daemon {
         }
         self.presence.note_end(&self.protocol, self.peers.links.keys());
         let awaits = match was_finished {
-            true => !self.presence.lacking(&self.protocol).is_empty(),
+            true => !self.presence.lacking(&self.protocol, self.now()).is_empty(),
             false => self.awaits_somebody(),
         };
         self.protocol.is_done(self.now(), awaits)
@@ -72,7 +72,7 @@ impl Daemon {
     pub(super) fn owes_the_model(&self) -> bool {
         self.life.leaving.is_some()
             && self.compute.has_script_ended_training()
-            && self.protocol.owes_the_model(DEADLINES.round, self.now())
+            && !self.protocol.owed_the_model(DEADLINES.round, self.now()).is_empty()
     }
 
     /// Says what follows for a node whose leaving the voters have not decided in time.
@@ -127,7 +127,7 @@ impl Daemon {
         let guard =
             self.protocol.state().guard().filter(|_| self.protocol.manifest().has_scripts());
         let ruin = guard.is_some_and(script_loss::is_ruined).then_some(Failure::Diverged);
-        let lacking = self.presence.lacking(&self.protocol);
+        let lacking = self.presence.lacking(&self.protocol, self.now());
         let lacking = Vec::from_iter(lacking.iter().map(|id| self.names.label(id)));
         let mut status_report = self.inspect().status_report();
         let mut treatments = Vec::new();

@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
 
 use rumormill::base::id::{NodeId, Origin};
+use rumormill::base::time::Time;
 use rumormill::protocol::Protocol;
 use rumormill::protocol::message::{Request, Response};
 use tracing::{info, warn};
@@ -88,15 +89,18 @@ impl Attendance {
     }
 
     /// The members that were away at that end, or have not reached it. Before it, there are none.
-    pub(crate) fn lacking(&self, protocol: &Protocol) -> Vec<NodeId> {
+    pub(crate) fn lacking(&self, protocol: &Protocol, now: Time) -> Vec<NodeId> {
         let has_scripts = protocol.manifest().has_scripts();
         // A node that has fetched the result has not seen the end itself.
         let has_fetched = protocol.deciding().chain.built_on().0 == protocol.certified();
         if self.at_end.is_empty() || (has_fetched && !has_scripts) {
             return Vec::new();
         }
-        let mut behind = BTreeSet::<&NodeId>::new();
-        if !has_scripts {
+        let mut behind = BTreeSet::<NodeId>::new();
+        if has_scripts {
+            // It does not matter here how long ago a link was lost.
+            behind.extend(protocol.owed_the_model(now, now));
+        } else {
             let neighbors = protocol.neighbors();
             let late = neighbors.greeted().filter(|(_, theirs)| *theirs < protocol.certified());
             behind.extend(late.map(|(member, _)| member).chain(neighbors.cut_off()));
