@@ -2,6 +2,7 @@
 //! announced memory of a run beside its true one.
 
 use anyhow::{Result, bail};
+use rumormill::model::direction::PAGE_SLOTS;
 use rumormill::run::manifest::Manifest;
 use rumormill::sparse::update::SENDERS_MAX;
 
@@ -24,7 +25,7 @@ fn rounds(manifest: &Manifest, heights: u64) -> usize {
 }
 
 /// What a node keeps of past rounds, if each has an update and records of these sizes.
-pub(super) fn of_past_rounds(manifest: &Manifest, update: usize, records: usize) -> usize {
+fn of_past_rounds(manifest: &Manifest, update: usize, records: usize) -> usize {
     rounds(manifest, UPDATE_HEIGHTS + manifest.revocable()) * update
         + rounds(manifest, RECORD_HEIGHTS) * records
 }
@@ -33,6 +34,15 @@ pub(super) fn of_past_rounds(manifest: &Manifest, update: usize, records: usize)
 fn of_momenta(manifest: &Manifest, members: usize) -> usize {
     let len = manifest.momentum_len(members).unwrap_or(0);
     (2 * MOMENTA_COPIES + 4) * len * manifest.senders_of(members)
+}
+
+/// What a node keeps of rounds of SPSA, in each of which all members make this number of `probes`.
+fn of_spsa_rounds(manifest: &Manifest, members: usize, probes: usize) -> usize {
+    /// The bytes for a slot of an update, and for all that the defense keeps of a pair of members.
+    const SLOT: usize = 11;
+    const PAIR: usize = 2 << 10;
+    let slots = (manifest.subspace.slots_per_round as usize).min(probes.max(PAGE_SLOTS));
+    of_past_rounds(manifest, SLOT * slots, probes) + PAIR * manifest.senders_of(members).pow(2) / 2
 }
 
 /// What a node keeps of rounds of the subspace method, in each of which all members send this number
@@ -83,9 +93,11 @@ impl Prepared {
                 let parameter = if sparse.orthogonalize { 44 + 20 } else { 44 };
                 (parameter, (rounds * sparse.round_bytes(members.clamp(4, SENDERS_MAX))) as usize)
             }
-            // Two models, and the weights and the perturbation of batched probes, each with a copy.
-            (None, Some(cost)) if self.spec.is_built_in() => (24, cost.memory),
-            (None, Some(cost)) => (12, cost.memory),
+            (None, Some(cost)) => {
+                // Two models, and the weights and the perturbation of batched probes, each with a copy.
+                let parameter = if self.spec.is_built_in() { 24 } else { 12 };
+                (parameter, of_spsa_rounds(manifest, members, cost.probes))
+            }
             (None, None) => {
                 let gradients = self.gradients_per_round(members, only_probes);
                 (12, of_subspace_rounds(manifest, members, gradients))

@@ -6,11 +6,8 @@ use std::sync::LazyLock;
 use std::time::Instant;
 
 use rumormill::base::keys::Keys;
-use rumormill::model::direction::PAGE_SLOTS;
 use rumormill::run::manifest::Manifest;
 use rumormill::spsa::size::{LinkTimes, ProbeTimes, RoundPlan, RoundSize};
-
-use crate::prepare::memory;
 
 /// The seconds in which this machine checks a signature. It is the unit of the protocol's work.
 static SIGNATURE_S: LazyLock<f64> = LazyLock::new(|| {
@@ -38,10 +35,6 @@ const RECORD_OVERHEAD: f64 = 100.0;
 /// On a ring, a few records arrive from both sides.
 const RING_COPIES: f64 = 1.1;
 
-/// The bytes of memory for a slot of an update, and for all that the defense keeps of a pair of members.
-const SLOT_MEMORY: usize = 11;
-const PAIR_MEMORY: usize = 2 << 10;
-
 /// The cost of a run at one of its members.
 pub(crate) struct SpsaCost {
     /// The seconds of one core per round.
@@ -52,8 +45,6 @@ pub(crate) struct SpsaCost {
     pub(crate) probes: usize,
     /// The bytes that it sends per round, on a ring.
     pub(crate) sent: f64,
-    /// The bytes of memory for records and updates.
-    pub(crate) memory: usize,
 }
 
 impl SpsaCost {
@@ -76,15 +67,11 @@ impl SpsaCost {
         let members = manifest.senders_of(members);
         let bytes = members * probes;
         let protocol = EXCHANGES_WORK + MEMBER_WORK * members as f64 + BYTE_WORK * bytes as f64;
-        let update =
-            SLOT_MEMORY * (manifest.subspace.slots_per_round as usize).min(bytes.max(PAGE_SLOTS));
         Some(SpsaCost {
             work_s: probing_s + protocol * *SIGNATURE_S,
             probing_s,
             probes: bytes,
             sent: RING_COPIES * (members - 1) as f64 * (probes as f64 + RECORD_OVERHEAD),
-            memory: memory::of_past_rounds(manifest, update, bytes)
-                + PAIR_MEMORY * members * members / 2,
         })
     }
 }
