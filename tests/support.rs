@@ -229,7 +229,8 @@ impl Drop for Running {
         // The command may have ended already. Then it cannot be killed again.
         let _ = self.child.kill();
         let _ = self.child.wait();
-        // The cause of a failure is often in the log of another process than the one that was asked.
+        // The cause of a failure is often in the log of another process than the one that was
+        // asked.
         if let (true, Ok(state)) = (std::thread::panicking(), self.log.state.lock()) {
             eprintln!("The last lines of process {}:\n{}\n", self.child.id(), tail(&state.lines));
         }

@@ -537,8 +537,9 @@ impl Protocol {
             && self.neighbors.greeted().any(|(_, certified)| certified < self.certified())
     }
 
-    /// The members that have not withdrawn, lack the last model, and may still come for it. Either their
-    /// links were lost within `patience`, or they have fallen silent in a run whose scripts have ended.
+    /// The members that have not withdrawn, lack the last model, and may still come for it. Either
+    /// their links were lost within `patience`, or they have fallen silent in a run whose scripts
+    /// have ended.
     pub fn owed_the_model(&self, patience: Time, now: Time) -> Vec<NodeId> {
         let state = self.state();
         let voters = state.voters();

@@ -11,8 +11,8 @@ use crate::prepare::prepared::Prepared;
 /// What a node needs for its connections.
 const NODE_MEMORY: usize = 4 << 20;
 
-/// The heights whose updates a node keeps besides those that it may take back, and the heights whose
-/// records it keeps, with their copies.
+/// The heights whose updates a node keeps besides those that it may take back, and the heights
+/// whose records it keeps, with their copies.
 const UPDATE_HEIGHTS: u64 = 18;
 const RECORD_HEIGHTS: u64 = 80;
 
@@ -45,14 +45,15 @@ fn of_spsa_rounds(manifest: &Manifest, members: usize, probes: usize) -> usize {
     of_past_rounds(manifest, SLOT * slots, probes) + PAIR * manifest.senders_of(members).pow(2) / 2
 }
 
-/// What a node keeps of rounds of the subspace method, in each of which all members send this number
-/// of projected `gradients`.
+/// What a node keeps of rounds of the subspace method, in each of which all members send this
+/// number of projected `gradients`.
 fn of_subspace_rounds(manifest: &Manifest, members: usize, gradients: usize) -> usize {
     /// The bytes of a slot: for its coefficient, its place in the order, and its list of values.
     const COEFFICIENT: usize = 8;
     const PLACE: usize = 4;
     const LIST: usize = 24;
-    /// The bytes of a decoded value, with the spare room of its list, and of the sums over two members.
+    /// The bytes of a decoded value, with the spare room of its list, and of the sums over two
+    /// members.
     const VALUE: usize = 22;
     const PAIR: usize = 56;
     let slots = manifest.subspace.slots_per_round as usize;
@@ -67,8 +68,8 @@ fn of_subspace_rounds(manifest: &Manifest, members: usize, gradients: usize) -> 
 }
 
 impl Prepared {
-    /// The memory of a process with this many nodes: what it has used so far, a cache, forward passes,
-    /// and for each node a model, what it trails behind, and any backward pass.
+    /// The memory of a process with this many nodes: what it has used so far, a cache, forward
+    /// passes, and for each node a model, what it trails behind, and any backward pass.
     pub fn memory(&self, nodes: usize, only_probes: bool) -> usize {
         let shared = self.task.objective().map_or(0, |objective| match self.manifest.spsa {
             Some(_) => objective.cache_memory() + objective.pass_memory(),
@@ -84,8 +85,8 @@ impl Prepared {
         let differentiated = self.task.objective().ok().filter(|_| manifest.spsa.is_none());
         let pass = differentiated.map_or(0, |own| own.grads_memory(manifest.batch as usize));
         let (parameter, past) = match (&manifest.sparse, self.spsa_cost(members)) {
-            // The agreed model, the weights, the residual and AdamW's moments take 20 bytes. The others
-            // are copies, as measured.
+            // The agreed model, the weights, the residual and AdamW's moments take 20 bytes. The
+            // others are copies, as measured.
             (Some(sparse), _) => {
                 let reach = manifest.reach();
                 let rounds = (reach.rollback + reach.end + 3).min(manifest.rounds);
@@ -94,7 +95,8 @@ impl Prepared {
                 (parameter, (rounds * sparse.round_bytes(members.clamp(4, SENDERS_MAX))) as usize)
             }
             (None, Some(cost)) => {
-                // Two models, and the weights and the perturbation of batched probes, each with a copy.
+                // Two models, and the weights and the perturbation of batched probes, each with a
+                // copy.
                 let parameter = if self.spec.is_built_in() { 24 } else { 12 };
                 (parameter, of_spsa_rounds(manifest, members, cost.probes))
             }

@@ -16,7 +16,8 @@ pub struct Chain {
     state: Arc<RunState>,
     /// The digest chains before it, for neighbors that are a little behind.
     digests: BTreeMap<u64, ChainDigest>,
-    /// The states before it of which snapshots are made. Others are not kept, as their momenta are large.
+    /// The states before it of which snapshots are made. Others are not kept, as their momenta are
+    /// large.
     earlier: BTreeMap<u64, Arc<RunState>>,
     /// The state before members were excluded in the height that is being certified.
     before_exclusions: Option<Arc<RunState>>,
