@@ -7,6 +7,7 @@
 //! So if a member comes or goes, only the rows of its own part change hands.
 
 use crate::base::id::NodeId;
+use crate::run::credit::Credit;
 
 /// The fewest rows of a part. With fewer, honest members would differ too much, so several share a row then.
 const PART_ROWS_MIN: usize = 400;
@@ -19,6 +20,26 @@ const PARTS_MAX: usize = 64;
 
 /// A draw is repeated at most this many times for each part. It then takes a row of another member.
 const TRIES_PER_PART: usize = 32;
+
+/// A member loses its part if its records have not counted for this number of heights.
+pub(crate) const HOLDING_HEIGHTS: u64 = 3;
+
+/// Whether the other members leave a part of the rows to a member with this credit `now`, and
+/// [`HOLDING_HEIGHTS`] `earlier`.
+///
+/// A member that was only away gets its part back. One that the defense has left out for that long
+/// in all does not. Near the optimum a liar passes the tests again, and with rows that nobody else
+/// draws, it would make the model worse on them unopposed.
+pub(crate) fn holds_a_part(
+    now: Credit,
+    earlier: Credit,
+    is_active: bool,
+    rounds_per_height: u32,
+) -> bool {
+    let is_new = now == Credit::default() && is_active;
+    let is_trusted = now.left_out < HOLDING_HEIGHTS * u64::from(rounds_per_height);
+    is_new || (is_trusted && now.steps > earlier.steps)
+}
 
 /// The number of parts into which this number of `members` deal this number of `rows`.
 pub fn parts(members: usize, rows: usize) -> usize {
@@ -93,6 +114,17 @@ mod tests {
         assert_eq!(after[..3].iter().map(BTreeSet::len).sum::<usize>(), 4000);
         assert!(before.iter().zip(&after).all(|(before, after)| before.is_subset(after)));
         assert_eq!(after[3], before[3]);
+    }
+
+    #[test]
+    fn a_member_gets_its_part_back_after_a_pause_but_not_after_it_was_long_left_out() {
+        let credit = |steps, left_out| Credit { steps, left_out };
+        let holds = |now, earlier| holds_a_part(now, earlier, true, 8);
+        assert!(holds(credit(0, 0), credit(0, 0)), "a new member");
+        assert!(!holds(credit(16, 0), credit(16, 0)), "one that pauses");
+        assert!(holds(credit(17, 0), credit(16, 0)), "one that is back");
+        assert!(holds(credit(90, 23), credit(70, 19)), "one that fails a test now and then");
+        assert!(!holds(credit(90, 24), credit(66, 24)), "a liar that passes again");
     }
 
     #[test]

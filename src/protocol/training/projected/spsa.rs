@@ -11,11 +11,11 @@ use crate::protocol::agreed::HeightSettings;
 use crate::protocol::deciding::Deciding;
 use crate::protocol::run::Run;
 use crate::protocol::run_state::RunState;
-use crate::run::credit::Credit;
 use crate::run::manifest::Manifest;
 use crate::spsa::aggregation::Values;
 use crate::spsa::deal::Deal;
 use crate::spsa::lb8::{self, Histogram};
+use crate::spsa::row_parts::{HOLDING_HEIGHTS, holds_a_part};
 use crate::spsa::size::{RoundPlan, RoundSize};
 use crate::subspace::job::Assignment;
 use crate::subspace::projected_gradient::Gradient;
@@ -30,11 +30,7 @@ pub(super) fn deal(run: &Run, settings: &HeightSettings, plan: RoundPlan, round:
     Deal::new(plan.table, &draws, Round(round), settings.roster_len, settings.working())
 }
 
-/// A member keeps its part of the rows while its records have counted in one of this number of heights.
-const HOLDING_HEIGHTS: u64 = 3;
-
-/// The members among which the rows are dealt in a height: those whose records have counted lately, and new ones.
-/// `None` if all members draw from all rows.
+/// The members among which the rows are dealt in a height. `None` if all draw from all rows.
 pub(super) fn row_holders(
     manifest: &Manifest,
     state: &RunState,
@@ -47,9 +43,9 @@ pub(super) fn row_holders(
         credits.get(origin.index()).copied().unwrap_or_default()
     };
     let holds = |origin: Origin| {
-        let now = credit(height, origin);
-        let is_new = now == Credit::default() && active.contains(&origin);
-        is_new || now.steps > credit(height.saturating_sub(HOLDING_HEIGHTS), origin).steps
+        let earlier = credit(height.saturating_sub(HOLDING_HEIGHTS), origin);
+        let is_active = active.contains(&origin);
+        holds_a_part(credit(height, origin), earlier, is_active, manifest.rounds_per_height)
     };
     let holders = state.roster().ids().filter(|(origin, _)| holds(*origin));
     Some(holders.map(|(_, id)| *id).collect())
