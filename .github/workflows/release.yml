@@ -23,10 +23,10 @@ jobs:
     runs-on: ubuntu-24.04
     # Tests build networks of several hosts, which needs root.
     container:
-      image: rust:1-bookworm
+      image: rust:1.100-bookworm
       options: --privileged
     steps:
-      - uses: actions/checkout@v5
+      - uses: actions/checkout@v7
         with:
           # The pins are compared with those of each release.
           fetch-depth: 0
@@ -36,7 +36,7 @@ jobs:
       - run: .ci/run
       # It installs kubo, for the tests of public relays.
       - if: github.ref_type == 'tag'
-        uses: mamba-org/setup-micromamba@v2
+        uses: mamba-org/setup-micromamba@v3
         with:
           init-shell: none
       - if: github.ref_type == 'tag'
@@ -50,10 +50,11 @@ jobs:
     runs-on: ${{ matrix.runner }}
     steps:
       - run: git config --global core.autocrlf false
-      - uses: actions/checkout@v5
-      - uses: actions/setup-python@v6
+      - uses: actions/checkout@v7
+      - uses: actions/setup-python@v7
         with:
           python-version: "3.12"
+      - run: rustup default 1.100
       - run: cargo test --locked --lib -p rumormill -p rumormill-base -p rumormill-consensus -p rumormill-data -p rumormill-model -p rumormill-topology
       - run: pip install torch ./node/python
       - run: python tests/systems/installed.py
@@ -72,8 +73,8 @@ jobs:
     env:
       TARGET: ${{ matrix.target }}
     steps:
-      - uses: actions/checkout@v5
-      - uses: actions/setup-python@v6
+      - uses: actions/checkout@v7
+      - uses: actions/setup-python@v7
         with:
           python-version: "3.12"
       - name: The tag is the version
@@ -85,13 +86,14 @@ jobs:
           printf '\n[The manual](%s) has guides, results and limits.\n' "$files/README.md" >> node/python/README.md
           printf '\n[project.urls]\nSource = "%s"\nDocumentation = "%s"\nChangelog = "%s"\n' \
               "$source" "$files/README.md" "$files/CHANGELOG.md" >> node/python/pyproject.toml
+      - run: rustup default 1.100
       - run: pip install 'maturin[zig]'
       - run: node/packaging/wheel.sh "$TARGET"
       - name: Try the installed package
         run: |
           pip install torch target/wheels/*
           python tests/systems/installed.py
-      - uses: actions/upload-artifact@v6
+      - uses: actions/upload-artifact@v7
         with:
           name: ${{ matrix.target }}
           path: target/wheels/*
@@ -104,7 +106,7 @@ jobs:
     permissions:
       id-token: write
     steps:
-      - uses: actions/download-artifact@v7
+      - uses: actions/download-artifact@v8
         with:
           path: dist
           merge-multiple: true

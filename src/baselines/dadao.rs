@@ -487,6 +487,8 @@ impl RateGuard {
 
 #[cfg(test)]
 mod tests {
+    use std::assert_matches;
+
     use ndarray::{Array2, arr2};
 
     use super::*;
@@ -582,14 +584,14 @@ mod tests {
         let with = |mu, smoothness, chi, margin| {
             Constants::new(mu, smoothness, Rates { chi, margin }).unwrap_err()
         };
-        assert!(matches!(with(0.0, 1.0, chi, 1.0), ConstantsError::Curvature { .. }));
-        assert!(matches!(with(f64::NAN, 1.0, chi, 1.0), ConstantsError::Curvature { .. }));
-        assert!(matches!(with(2.0, 1.0, chi, 1.0), ConstantsError::Curvature { .. }));
+        assert_matches!(with(0.0, 1.0, chi, 1.0), ConstantsError::Curvature { .. });
+        assert_matches!(with(f64::NAN, 1.0, chi, 1.0), ConstantsError::Curvature { .. });
+        assert_matches!(with(2.0, 1.0, chi, 1.0), ConstantsError::Curvature { .. });
         let disconnected = Chi { chi_1: f64::INFINITY, chi_2: 0.5 };
-        assert!(matches!(with(1.0, 2.0, disconnected, 1.0), ConstantsError::Graph { .. }));
-        assert!(matches!(with(1.0, 2.0, chi, 0.5), ConstantsError::Margin { .. }));
+        assert_matches!(with(1.0, 2.0, disconnected, 1.0), ConstantsError::Graph { .. });
+        assert_matches!(with(1.0, 2.0, chi, 0.5), ConstantsError::Margin { .. });
         let slow = chi.scaled(0.9);
-        assert!(matches!(with(1.0, 2.0, slow, 1.0), ConstantsError::RateTooLow { .. }));
+        assert_matches!(with(1.0, 2.0, slow, 1.0), ConstantsError::RateTooLow { .. });
         assert!(Constants::new(1.0, 2.0, Rates { chi: slow, margin: 2.0 }).is_ok());
     }
 

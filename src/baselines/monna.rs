@@ -183,10 +183,9 @@ pub fn distance(a: &[f64], b: &[f64]) -> f64 {
     assert_eq!(a.len(), b.len(), "vectors of one run have one length");
     // Four fixed lanes let the compiler vectorize, and the order of the sum is always the same.
     let mut lanes = [0.0f64; 4];
-    let (a_blocks, b_blocks) = (a.chunks_exact(4), b.chunks_exact(4));
-    let rest: f64 =
-        a_blocks.remainder().iter().zip(b_blocks.remainder()).map(|(a, b)| (a - b).powi(2)).sum();
-    for (a, b) in a_blocks.zip(b_blocks) {
+    let ((a_blocks, a_rest), (b_blocks, b_rest)) = (a.as_chunks::<4>(), b.as_chunks::<4>());
+    let rest: f64 = a_rest.iter().zip(b_rest).map(|(a, b)| (a - b).powi(2)).sum();
+    for (a, b) in a_blocks.iter().zip(b_blocks) {
         for (lane, (a, b)) in lanes.iter_mut().zip(a.iter().zip(b)) {
             *lane += (a - b) * (a - b);
         }
@@ -219,6 +218,8 @@ pub(super) fn is_finite(vector: &[f64]) -> bool {
 
 #[cfg(test)]
 mod tests {
+    use std::assert_matches;
+
     use super::*;
 
     const CONFIG: Config = Config { nodes: 5, faulty: 1, beta: 0.5 };
@@ -269,9 +270,9 @@ mod tests {
     fn impossible_configurations_are_refused() {
         let new =
             |nodes, faulty, beta| Node::new(Config { nodes, faulty, beta }, vec![0.0]).map(|_| ());
-        assert!(matches!(new(4, 2, 0.5), Err(ConfigError::Faulty { .. })));
-        assert!(matches!(new(5, 2, 1.0), Err(ConfigError::Beta { .. })));
-        assert!(matches!(new(5, 2, f64::NAN), Err(ConfigError::Beta { .. })));
+        assert_matches!(new(4, 2, 0.5), Err(ConfigError::Faulty { .. }));
+        assert_matches!(new(5, 2, 1.0), Err(ConfigError::Beta { .. }));
+        assert_matches!(new(5, 2, f64::NAN), Err(ConfigError::Beta { .. }));
         assert!(new(5, 2, 0.0).is_ok());
     }
 }

@@ -112,6 +112,8 @@ fn parse<const D: usize>(bytes: &[u8]) -> Result<([u32; D], &[u8]), IdxError> {
 
 #[cfg(test)]
 mod tests {
+    use std::assert_matches;
+
     use proptest::prelude::*;
     use proptest::test_runner::RngSeed;
 
@@ -144,7 +146,7 @@ mod tests {
         let bytes = images();
         assert_eq!(parse_images(&bytes[..9]), Err(IdxError::Header { len: 9, header: 16 }));
         let truncated = parse_images(&bytes[..21]).unwrap_err();
-        assert!(matches!(truncated, IdxError::Truncated { len: 21, expected: 22, .. }));
+        assert_matches!(truncated, IdxError::Truncated { len: 21, expected: 22, .. });
         let longer = [&bytes[..], &[0, 0]].concat();
         assert_eq!(parse_images(&longer), Err(IdxError::Trailing { end: 22, extra: 2 }));
     }

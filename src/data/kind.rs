@@ -532,7 +532,7 @@ pub(super) fn number(cell: &str, mark: DecimalMark) -> Option<(f64, &str)> {
     if ["true", "false"].iter().any(|truth| cell.eq_ignore_ascii_case(truth)) {
         return Some((f64::from(u8::from(cell.len() == 4)), ""));
     }
-    let (cell, is_negative) = match cell.strip_prefix('(').and_then(|rest| rest.strip_suffix(')')) {
+    let (cell, is_negative) = match cell.strip_circumfix('(', ')') {
         Some(inner) => (inner, true),
         None => (cell, false),
     };
@@ -674,6 +674,8 @@ fn time_of_day(clock: &str) -> Option<f64> {
 
 #[cfg(test)]
 mod tests {
+    use std::assert_matches;
+
     use super::*;
 
     fn judged(cells: &str, marks: &[DecimalMark], separator: u8) -> Result<Column, Unclear> {
@@ -729,7 +731,7 @@ mod tests {
         assert_eq!(values("1/31/1970|1/2/1970"), [30.0, 1.0]);
         assert_eq!(values("1970-01-01T02:00:00+02:00"), [0.0]);
         assert_eq!(values("2 Jan 1970|31-Jan-1970|January 5, 1970"), [1.0, 30.0, 4.0]);
-        assert!(matches!(judged("1/2/1970|3/4/1970", &[], b','), Err(Unclear::Dates(_))));
+        assert_matches!(judged("1/2/1970|3/4/1970", &[], b','), Err(Unclear::Dates(_)));
         assert_eq!(judged("1.2.3|1.2.4|1.2.3|1.2.4", &[], b',').unwrap().kind.features(), 1);
     }
 
@@ -761,6 +763,6 @@ mod tests {
         assert_eq!(judged("1|x", &[], b','), is);
         assert_eq!(judged("1|x|3|4|5|6|7|8", &[], b','), is);
         let codes = "A5|7|B9|12|C1|3|A5|7|B9|12|C1|3|A5|7|B9|12|C1|3|Z|7";
-        assert!(matches!(judged(codes, &[], b',').unwrap().kind, Kind::Words(_)));
+        assert_matches!(judged(codes, &[], b',').unwrap().kind, Kind::Words(_));
     }
 }

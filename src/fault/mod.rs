@@ -277,6 +277,8 @@ impl fmt::Display for Fault {
 
 #[cfg(test)]
 mod tests {
+    use std::assert_matches;
+
     use super::*;
 
     #[test]
@@ -308,7 +310,7 @@ mod tests {
             assert!(error.contains("from 0 to 1e12"), "{error}");
         }
         for wrong in ["alie:", "alie:x", "alie:-1", "alie:nan", "alie:1e13"] {
-            assert!(matches!(wrong.parse::<Fault>(), Err(FaultError::Factor { .. })), "{wrong}");
+            assert_matches!(wrong.parse::<Fault>(), Err(FaultError::Factor { .. }), "{wrong}");
         }
     }
 }

@@ -487,6 +487,8 @@ fn malformed(exchange: &Exchange, bytes: Vec<u8>, rng: &mut KeyedRng) -> Vec<Vec
 
 #[cfg(test)]
 mod tests {
+    use std::assert_matches;
+
     use super::*;
     use crate::consensus::block::CertifiedBlock;
     use crate::consensus::block::CertifiedSegment;
@@ -638,7 +640,7 @@ mod tests {
             let frame = Frame::Exchange(Exchange { sequence, ..exchange() }).encode();
             let frames = saboteur.frames(ME, 1, &CHAIN, frame.clone());
             assert_eq!((frames.len(), &frames[0]), (2, &frame));
-            assert!(matches!(Frame::decode(&frames[1]), Ok(Frame::Exchange(_))));
+            assert_matches!(Frame::decode(&frames[1]), Ok(Frame::Exchange(_)));
         }
         assert!(saboteur.old.len() <= FRAMES_MAX);
     }

@@ -180,7 +180,7 @@ impl Learner {
         if assignment.gradient == Gradient::Probe {
             self.size_probed(&mut found);
         }
-        self.projecting.written = Some((written, minibatch)).filter(|_| objective.is_none());
+        self.projecting.written = objective.is_none().then_some((written, minibatch));
         found
     }
 

@@ -128,13 +128,12 @@ impl Protocol {
             return known;
         }
         let conclusion = certified.unwrap_or_else(|| self.training.0.conclude(self.node()));
+        let state = Arc::new(self.state().next(&self.run.rules, block, &conclusion));
+        let verdict = self.manifest().stores_verdicts().then_some(conclusion.update);
         let next = Successor {
-            state: Arc::new(self.state().next(&self.run.rules, block, &conclusion)),
+            state,
             exclusions: conclusion.exclusions,
-            verdict: Some(conclusion.update)
-                .filter(|_| self.manifest().stores_verdicts())
-                .unwrap_or_default()
-                .into(),
+            verdict: verdict.unwrap_or_default().into(),
         };
         if let Some((cache, key)) = cache {
             cache.lock().remember_state(height, key, next.clone());

@@ -291,15 +291,14 @@ pub fn byzantine(fault: FaultKind, seed: u64) -> Result<(), String> {
     let link = LinkModel { loss, ..LinkModel::default() };
     let mut network = network(n, manifest, edges, link, seed, &mut rng);
     let manifest = network.manifest.clone();
-    for node in 0..faulty {
-        let key = node as u64;
+    for (key, node) in (0..).zip(&mut network.nodes[..faulty]) {
         let rng = match fault {
             FaultKind::FalseHistory => KeyedRng::from_seed("rumormill v1 historian", key, 0),
             _ => KeyedRng::from_seed("rumormill v1 liar", seed, key),
         };
         let (keys, run) = (Keys::simulated(key), manifest.run_id());
         let saboteur = ProtocolAttack::new(fault, manifest.clone(), run, keys, rng);
-        network.nodes[node].saboteur = Some(saboteur);
+        node.saboteur = Some(saboteur);
     }
     network.start_all();
     // In half of the runs one honest node restarts.

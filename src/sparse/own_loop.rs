@@ -492,6 +492,8 @@ fn exceeded(residual: &[f32], agreed: &[i32], tensor: &Tensor) -> Option<f32> {
 
 #[cfg(test)]
 mod tests {
+    use std::assert_matches;
+
     use super::*;
     use crate::model::params::TensorSpec;
     use crate::sparse::codec::tests::noise;
@@ -540,7 +542,7 @@ mod tests {
             merge.for_each(|at| weights[at] = f32::from(adds) * weights[at] + file[at]);
             weights.iter_mut().for_each(|weight| *weight += step);
             file[cut.clone()].copy_from_slice(&weights[cut]);
-            assert!(matches!(own.close(&agreed, &open, 2, false, &mut file), Ok(Ok(_))));
+            assert_matches!(own.close(&agreed, &open, 2, false, &mut file), Ok(Ok(_)));
             weights.iter_mut().for_each(|weight| *weight += step);
             let changed = if step == 0.0 { job.cut } else { Fragment::WHOLE };
             own.keep_starts(&agreed, Some(changed));

@@ -298,8 +298,7 @@ fn the_reference_is_current() {
 /// The commands, by the script that completes them. It knows nothing of the help's groups.
 fn commands() -> BTreeSet<String> {
     let script = run(&["completions", "bash"]).stdout;
-    let names =
-        script.lines().filter_map(|line| line.trim().strip_prefix("rumormill,")?.strip_suffix(')'));
+    let names = script.lines().filter_map(|line| line.trim().strip_circumfix("rumormill,", ')'));
     names.filter(|name| !["help", "reference"].contains(name)).map(str::to_owned).collect()
 }
 

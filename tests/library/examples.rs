@@ -1,5 +1,6 @@
 //! The examples of `node/examples`, as processes.
 
+use std::assert_matches;
 use std::path::Path;
 use std::process::Command;
 
@@ -18,10 +19,7 @@ fn the_first_example_is_short_and_the_library_prints_and_leaves_nothing() {
     let ended = run_command(example(&home, "embed").env("TMPDIR", home.path("")));
     assert_eq!((ended.code, &*ended.stderr), (0, ""));
     let lines = Vec::from_iter(ended.stdout.lines().filter(|line| !line.starts_with("round ")));
-    assert!(
-        matches!(lines[..], [line] if line.starts_with("all 4 nodes have the same weights")),
-        "{lines:?}"
-    );
+    assert_matches!(lines[..], [line] if line.starts_with("all 4 nodes have the same weights"));
     assert_eq!(std::fs::read_dir(home.path("")).unwrap().count(), 0);
 }
 

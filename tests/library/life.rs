@@ -1,5 +1,6 @@
 //! How an embedded node runs and ends.
 
+use std::assert_matches;
 use std::net::TcpListener;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex};
@@ -28,7 +29,7 @@ fn a_node_names_its_wait_and_ends_with_the_weights_of_its_friend() {
         assert_eq!(creator.weights().await, Some(Regression::new().initial_weights()));
 
         let friend = on_loopback(join(&creator).await, Regression::new()).start().await.unwrap();
-        assert!(matches!(friend.ticket().await, Err(Error::Invalid(_))));
+        assert_matches!(friend.ticket().await, Err(Error::Invalid(_)));
         let weights = friend.finished().await.unwrap();
         assert_eq!(creator.finished().await.unwrap(), weights);
         assert_eq!(creator.progress().await, None);
@@ -129,7 +130,7 @@ fn a_node_whose_runtime_has_ended_says_so() {
     });
     within_patience(async {
         let node = node.unwrap();
-        assert!(matches!(node.finished().await, Err(Error::Aborted(_))));
+        assert_matches!(node.finished().await, Err(Error::Aborted(_)));
         assert_eq!(node.progress().await, None);
     });
 }

@@ -1,5 +1,6 @@
 //! What the library refuses, and with which error.
 
+use std::assert_matches;
 use std::net::TcpListener;
 use std::sync::atomic::{AtomicU32, Ordering};
 
@@ -20,10 +21,10 @@ fn a_node_with_another_loss_is_refused_with_the_cause() {
         let shorter = Regression { rows: 499, ..usual };
         assert_eq!(refusal(shorter).await, Error::OtherRows { here: 499, run: 500 });
         let other_inputs = refusal(Regression { inputs: 77, ..usual }).await;
-        assert!(matches!(other_inputs, Error::OtherLoss { .. }), "{other_inputs}");
+        assert_matches!(other_inputs, Error::OtherLoss { .. });
 
         let doubled = on_loopback(join(&creator).await, Filtered(|loss| 2.0 * loss)).start().await;
-        assert!(matches!(doubled, Err(Error::OtherLoss { here, run }) if here == 2.0 * run));
+        assert_matches!(doubled, Err(Error::OtherLoss { here, run }) if here == 2.0 * run);
         assert_eq!(creator.progress().await.unwrap().members, 0);
         let rounded = Filtered(|loss| f64::from(loss as f32));
         on_loopback(join(&creator).await, rounded).start().await.map(drop).unwrap();
@@ -39,7 +40,7 @@ fn losses_are_compared_whatever_is_added_to_them() {
             on_loopback(join(&creator).await, Filtered(theirs)).start().await.map(drop)
         };
         let other = joins(|loss| 1000.0 + loss, |loss| 1000.0 + 1.1 * loss).await;
-        assert!(matches!(other, Err(Error::OtherLoss { .. })), "{other:?}");
+        assert_matches!(other, Err(Error::OtherLoss { .. }));
         assert_eq!(
             joins(|loss| 1000.0 + loss, |loss| f64::from(1000.0 + loss as f32)).await,
             Ok(())
@@ -58,7 +59,7 @@ fn a_loss_that_cannot_be_trained_makes_no_run() {
         assert_eq!(Run::spsa(Filtered(|_| f64::NAN), 2, 8).await.unwrap_err(), Error::NotFinite);
         let calls = AtomicU32::new(0);
         let drifting = Filtered(move |loss| loss + f64::from(calls.fetch_add(1, Ordering::SeqCst)));
-        assert!(matches!(Run::spsa(drifting, 2, 8).await, Err(Error::NotRepeatable { .. })));
+        assert_matches!(Run::spsa(drifting, 2, 8).await, Err(Error::NotRepeatable { .. }));
         for failing_call in [0, 100] {
             let calls = AtomicU32::new(0);
             let panicking = Filtered(move |loss| {
@@ -80,7 +81,7 @@ fn a_loss_that_cannot_be_trained_makes_no_run() {
             (usual.clone(), 2, u64::MAX, "rounds"),
         ] {
             let error = Run::spsa(loss, members, rounds).await.unwrap_err();
-            assert!(matches!(&error, Error::Invalid(text) if text.contains(named)), "{error}");
+            assert_matches!(&error, Error::Invalid(text) if text.contains(named));
         }
     });
 }
@@ -91,25 +92,22 @@ fn wrong_addresses_tickets_and_directories_have_their_errors() {
     within_patience(async {
         let builder = async || Node::builder(new_run(2, 8).await, Regression::new());
         let error = builder().await.listen("localhost").start().await.unwrap_err();
-        assert!(
-            matches!(&error, Error::Invalid(text) if text.contains("\"localhost\"")),
-            "{error}"
-        );
+        assert_matches!(&error, Error::Invalid(text) if text.contains("\"localhost\""));
         let taken = TcpListener::bind("127.0.0.1:0").unwrap();
         let taken = taken.local_addr().unwrap().to_string();
         let error = builder().await.listen(&taken).start().await.unwrap_err();
-        assert!(matches!(&error, Error::Network(text) if text.contains("in use")), "{error}");
+        assert_matches!(&error, Error::Network(text) if text.contains("in use"));
 
         let in_directory =
             async || builder().await.listen("127.0.0.1:0").data_dir(home.path("a")).start().await;
         let node = in_directory().await.unwrap();
         let ticket = node.ticket().await.unwrap();
-        assert!(matches!(Run::join(&ticket[..ticket.len() - 1]).await, Err(Error::Invalid(_))));
+        assert_matches!(Run::join(&ticket[..ticket.len() - 1]).await, Err(Error::Invalid(_)));
         let error = in_directory().await.unwrap_err();
-        assert!(matches!(&error, Error::Storage(text) if text.contains("in use")), "{error}");
+        assert_matches!(&error, Error::Storage(text) if text.contains("in use"));
         node.stop().await.unwrap();
         let error = in_directory().await.unwrap_err();
-        assert!(matches!(&error, Error::Storage(text) if text.contains("is of run")), "{error}");
+        assert_matches!(&error, Error::Storage(text) if text.contains("is of run"));
 
         // The refused run has left the directory as it was.
         let run = Run::open(home.path("a")).unwrap().unwrap();
@@ -129,10 +127,7 @@ fn the_command_and_the_library_refuse_each_others_runs() {
         let ticket = line.rsplit(' ').next().unwrap();
         for error in [Run::join(ticket).await.unwrap_err(), Run::open(home.path("a")).unwrap_err()]
         {
-            assert!(
-                matches!(&error, Error::Invalid(text) if text.contains("`rumormill` command")),
-                "{error}"
-            );
+            assert_matches!(&error, Error::Invalid(text) if text.contains("`rumormill` command"));
         }
         let creator = on_loopback(new_run(2, 8).await, Regression::new()).start().await.unwrap();
         let join = format!("join {} --data-dir b {flags}", creator.ticket().await.unwrap());

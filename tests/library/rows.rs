@@ -1,5 +1,7 @@
 //! Own rows, and held-out ones.
 
+use std::assert_matches;
+
 use rumormill_node::{Error, Loss, Node, Run};
 
 use super::{ENDLESS, Regression, input, join, on_loopback, reach_round, within_patience};
@@ -48,7 +50,7 @@ fn held_out_rows_end_an_endless_run() {
     within_patience(async {
         let site = Site { weight: 0, rows: 1000 };
         let too_many = Run::builder(site, 1, ENDLESS).hold_out(501).create().await;
-        assert!(matches!(too_many, Err(Error::Invalid(text)) if text.contains("at most half")));
+        assert_matches!(too_many, Err(Error::Invalid(text)) if text.contains("at most half"));
         let run = Run::builder(site, 1, ENDLESS).hold_out(100).create().await.unwrap();
         let node = on_loopback(run, site).start().await.unwrap();
         let weights = node.finished().await.unwrap();

@@ -516,6 +516,8 @@ pub enum RateError {
 
 #[cfg(test)]
 mod tests {
+    use std::assert_matches;
+
     use super::*;
     use crate::family::{Family, Parameters, generate};
     use crate::graph::{Attributes, TopologyBuilder};
@@ -585,7 +587,7 @@ mod tests {
             let rates = probabilities(&ring, scheme).unwrap();
             assert!((rates.iter().sum::<f64>() - 1.0).abs() < 1e-9, "{scheme}");
         }
-        assert!(matches!(probabilities(&ring, RateScheme::File), Err(RateError::Missing { .. })));
+        assert_matches!(probabilities(&ring, RateScheme::File), Err(RateError::Missing { .. }));
     }
 
     #[test]

@@ -9,7 +9,7 @@ use std::process::{Command, Stdio};
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
 
-use parking_lot::Mutex;
+use parking_lot::{FairMutex, Mutex};
 
 use crate::program::message::excerpt;
 use crate::program::process::Process;
@@ -64,7 +64,8 @@ pub(crate) struct Pool {
     pub(super) is_parallel: bool,
     /// Whether calls would disturb each other. Each then holds the `turn`.
     is_kept_apart: AtomicBool,
-    turn: Mutex<()>,
+    /// It is fair, so that one node cannot make all its calls while the others wait.
+    turn: FairMutex<()>,
     /// The longest time of a call.
     pub(super) timeout: Duration,
     /// Whether a process answers many lines. Otherwise each gets one, and then the end of its input.
@@ -89,7 +90,7 @@ impl Pool {
             has_given_workers: is_given,
             is_parallel: workers * nodes > 1,
             is_kept_apart: AtomicBool::new(false),
-            turn: Mutex::default(),
+            turn: FairMutex::default(),
             timeout,
             is_persistent: AtomicBool::new(false),
             idle: Mutex::default(),

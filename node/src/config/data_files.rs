@@ -91,7 +91,7 @@ pub fn pack(inputs: &Inputs, look: Look<'_>) -> Result<Option<Vec<u8>>> {
 pub fn pack_settings(inputs: &Inputs) -> Result<Option<Vec<u8>>> {
     let packed = pack_files(inputs, false, vec![], None)?;
     let says_nothing = packed == pack_files(&Inputs::default(), false, vec![], None)?;
-    Ok(Some(packed).filter(|_| !says_nothing))
+    Ok((!says_nothing).then_some(packed))
 }
 
 fn pack_files(

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::task::Poll;
 use std::time::Duration;
 
-use parking_lot::Mutex;
+use parking_lot::FairMutex;
 use tokio::task::AbortHandle;
 
 /// The longest time that dropping a task waits for the work's own threads.
@@ -18,13 +18,14 @@ type Work = Pin<Box<dyn Future<Output = ()> + Send>>;
 
 /// Dropping it drops its work.
 pub(super) struct Task {
-    work: Arc<Mutex<Option<Work>>>,
+    /// The lock is fair, so that [`end`] gets it after the present poll, however busy the work is.
+    work: Arc<FairMutex<Option<Work>>>,
     poller: AbortHandle,
 }
 
 impl Task {
     pub(super) fn spawn(work: impl Future<Output = ()> + Send + 'static) -> Task {
-        let work = Arc::new(Mutex::new(Some(Box::pin(work) as Work)));
+        let work = Arc::new(FairMutex::new(Some(Box::pin(work) as Work)));
         let polled = Polled(Arc::clone(&work));
         let poller = tokio::spawn(poll_fn(move |context| {
             let Polled(work) = &polled;
@@ -35,7 +36,7 @@ impl Task {
 }
 
 /// The runtime's side. If it drops the task, as at its shutdown, the work ends too.
-struct Polled(Arc<Mutex<Option<Work>>>);
+struct Polled(Arc<FairMutex<Option<Work>>>);
 
 impl Drop for Polled {
     fn drop(&mut self) {
@@ -52,7 +53,7 @@ impl Drop for Task {
 
 /// A node waits for the present call of its loss when it is dropped. That call may wait for this
 /// thread, so another thread drops the work.
-fn end(work: &Arc<Mutex<Option<Work>>>) {
+fn end(work: &Arc<FairMutex<Option<Work>>>) {
     let work = Arc::clone(work);
     let (dropping, dropped) = std::sync::mpsc::channel::<()>();
     let thread = std::thread::Builder::new().spawn(move || {

@@ -1,5 +1,7 @@
 //! The libp2p protocols that a node speaks.
 
+#![expect(unreachable_code, reason = "libp2p's derive passes on events that cannot occur")]
+
 use libp2p::allow_block_list::{self, AllowedPeers, BlockedPeers};
 use libp2p::connection_limits::{self, ConnectionLimits};
 use libp2p::identity::Keypair;

@@ -1,5 +1,7 @@
 //! A relay on its own, so that nodes behind routers can connect to each other. It takes part in no run.
 
+#![expect(unreachable_code, reason = "libp2p's derive passes on events that cannot occur")]
+
 use libp2p::futures::StreamExt;
 use libp2p::identity::Keypair;
 use libp2p::swarm::{NetworkBehaviour, SwarmEvent};

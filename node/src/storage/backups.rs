@@ -58,7 +58,7 @@ pub(crate) fn newest(prefix: &Path, step: u64, layout: &Layout) -> Option<Backup
 fn numbered(folder: &Path, start: &str) -> BTreeMap<u64, PathBuf> {
     let with_step = |entry: std::fs::DirEntry| {
         let name = entry.file_name().into_string().ok()?;
-        let step = name.strip_prefix(start)?.strip_suffix(".safetensors")?.parse().ok()?;
+        let step = name.strip_circumfix(start, ".safetensors")?.parse().ok()?;
         Some((step, entry.path()))
     };
     folder.read_dir().into_iter().flatten().flatten().filter_map(with_step).collect()

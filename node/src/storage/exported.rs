@@ -216,8 +216,7 @@ fn known<T: DeserializeOwned>(about: &HashMap<String, String>, key: &str) -> Res
 
 fn numbers(tensor: &safetensors::tensor::TensorView<'_>) -> Result<ArrayD<f32>> {
     ensure!(tensor.dtype() == safetensors::Dtype::F32, "its numbers are no F32");
-    let values = tensor.data().chunks_exact(4);
-    let values = values.map(|bytes| f32::from_le_bytes(bytes.try_into().expect("four bytes")));
+    let values = tensor.data().as_chunks().0.iter().copied().map(f32::from_le_bytes);
     Ok(ArrayD::from_shape_vec(tensor.shape(), values.collect())?)
 }
 

@@ -319,6 +319,8 @@ pub(crate) fn name_of(node: &NodeId) -> String {
 
 #[cfg(test)]
 mod tests {
+    use std::assert_matches;
+
     use super::*;
 
     fn directory() -> tempfile::TempDir {
@@ -402,7 +404,7 @@ mod tests {
         let directory = directory();
         let lock = DirectoryLock::acquire(directory.path()).unwrap();
         let error = DirectoryLock::acquire(directory.path()).unwrap_err();
-        assert!(matches!(error, LockError::InUse { .. }), "{error}");
+        assert_matches!(error, LockError::InUse { .. });
         drop(lock);
         DirectoryLock::acquire(directory.path()).unwrap();
     }

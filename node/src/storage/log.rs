@@ -692,6 +692,8 @@ fn word(bytes: &[u8], offset: usize) -> u32 {
 
 #[cfg(test)]
 mod tests {
+    use std::assert_matches;
+
     use super::*;
     use rumormill::base::keys::Signature;
     use rumormill::consensus::genesis::Founding;
@@ -943,9 +945,9 @@ mod tests {
         let (directory, path) = directory();
         drop(open(&directory).unwrap());
         let error = Store::open(directory.path(), RunId([6; 32]), Sync::Votes).map(|_| ());
-        assert!(matches!(error, Err(StoreError::Run { .. })));
+        assert_matches!(error, Err(StoreError::Run { .. }));
         std::fs::write(path, b"something else, and longer than a header").unwrap();
         let error = open(&directory).map(|_| ());
-        assert!(matches!(error, Err(StoreError::Format { .. })));
+        assert_matches!(error, Err(StoreError::Format { .. }));
     }
 }

@@ -18,7 +18,7 @@ fn on_machine() -> Option<usize> {
 /// What macOS calls available lacks memory that it would give back. So this takes what is not used.
 #[cfg(not(target_os = "linux"))]
 fn on_machine() -> Option<usize> {
-    let mut system = sysinfo::System::new();
+    let mut system = sysinfo::System::new().ok()?;
     system.refresh_memory_specifics(sysinfo::MemoryRefreshKind::nothing().with_ram());
     let left = system.total_memory().checked_sub(system.used_memory())?;
     usize::try_from(left).ok().filter(|left| *left > 0)

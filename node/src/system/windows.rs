@@ -144,7 +144,8 @@ pub(crate) fn end_process(number: u32) -> bool {
 }
 
 pub(super) fn has_ended(number: u32) -> bool {
-    let (mut system, process) = (sysinfo::System::new(), [sysinfo::Pid::from_u32(number)]);
+    let Ok(mut system) = sysinfo::System::new() else { return false };
+    let process = [sysinfo::Pid::from_u32(number)];
     let (which, what) =
         (sysinfo::ProcessesToUpdate::Some(&process), sysinfo::ProcessRefreshKind::nothing());
     system.refresh_processes_specifics(which, true, what);

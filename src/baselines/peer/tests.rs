@@ -1,5 +1,6 @@
 //! Small networks of peers on quadratic objectives, with latency, broken links and hostile frames.
 
+use std::assert_matches;
 use std::collections::{BTreeMap, VecDeque};
 
 use super::frame::{Body, VectorFrame};
@@ -241,8 +242,8 @@ fn monna_closes_rounds_without_a_silent_node() {
     // The nearest neighbors of nodes with different objectives stay apart, so the error is not zero.
     let error = network.run();
     assert!(error < 3.0, "{error}");
-    for node in 0..4 {
-        assert_eq!(network.peers[node].time(), 200.0);
+    for peer in &network.peers[..4] {
+        assert_eq!(peer.time(), 200.0);
     }
 }
 
@@ -253,8 +254,8 @@ fn monna_waits_for_a_slow_node_once_another_falls_silent() {
     let mut network = Network::new(4, &edge_rates(4, true, 1.0), algorithm, 200.0);
     (network.silent, network.silent_from, network.slow) = (Some(3), 300, Some(0));
     network.run();
-    for node in 0..3 {
-        assert_eq!(network.peers[node].time(), 200.0, "node {node}");
+    for (node, peer) in network.peers[..3].iter().enumerate() {
+        assert_eq!(peer.time(), 200.0, "node {node}");
     }
 }
 
@@ -359,7 +360,7 @@ fn settings_that_do_not_fit_are_refused() {
     let nan = Settings { duration: f64::NAN, ..pairwise.clone() };
     assert_eq!(error(nan), SettingsError::Numbers);
     let large = Settings { start: vec![0.0; 3 << 20], ..pairwise.clone() };
-    assert!(matches!(error(large), SettingsError::Frame { .. }));
+    assert_matches!(error(large), SettingsError::Frame { .. });
     let strange = BTreeMap::from([(Keys::simulated(9).id(), 1.0)]);
     assert_eq!(error(Settings { edges: strange, ..pairwise }), SettingsError::Members);
 }

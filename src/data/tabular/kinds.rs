@@ -96,8 +96,7 @@ impl TableReader<'_> {
         let Some(ModelInput { head, .. }) = self.model else { return };
         let features = head.names.iter().zip(&self.choice.features);
         let warning = |(name, index): (&String, &usize)| {
-            let own =
-                Some(cell(&self.names, *index)).filter(|_| self.choice.has_names).unwrap_or(name);
+            let own = if self.choice.has_names { cell(&self.names, *index) } else { name };
             let unit = self.units.get(index).map(String::as_str).or_else(|| unit_in_name(own));
             other_unit(own, unit, head.unit(name))
         };

@@ -1,3 +1,5 @@
+use std::assert_matches;
+
 use proptest::prelude::*;
 use proptest::test_runner::RngSeed;
 
@@ -106,7 +108,7 @@ fn a_word_among_numbers_is_an_error_and_no_header() {
         };
         assert_eq!((found_line, found_column, &*cell), (line, column, "x"));
     }
-    assert!(matches!(error("1,2,a\n1,inf,b\n"), TableError::Number { line: 2, column: 2, .. }));
+    assert_matches!(error("1,2,a\n1,inf,b\n"), TableError::Number { line: 2, column: 2, .. });
 }
 
 /// 900 rows of 3,100 columns with 100 words each would need 2 GiB.
@@ -116,7 +118,7 @@ fn words_that_would_fill_the_memory_are_refused() {
         format!("w{}", row % 100) + &format!(",w{}", (row + row / 100) % 100).repeat(3100) + "\n"
     };
     let text: String = (0..900).map(row).collect();
-    assert!(matches!(error(&text), TableError::ManyWords { rows: 900, features: 310_000 }));
+    assert_matches!(error(&text), TableError::ManyWords { rows: 900, features: 310_000 });
 }
 
 #[test]
@@ -144,7 +146,7 @@ fn ragged_empty_and_unlabelled_tables_are_refused() {
     assert_eq!(error("\n1\n"), TableError::NoFeatures { line: 2 });
     assert_eq!(error("1,2,\n"), TableError::Label { line: 1, column: 3 });
     let encoding = parse(b"1,2,a\n\x01\xff,2,b\n", false, &Columns::default());
-    assert!(matches!(encoding, Err(TableError::File(problem)) if problem.contains("line 2")));
+    assert_matches!(encoding, Err(TableError::File(problem)) if problem.contains("line 2"));
 }
 
 #[test]
@@ -165,7 +167,7 @@ fn rows_for_a_model_have_its_columns_in_any_order() {
     assert_eq!(read("1,2,a\n"), Ok((rows.clone(), "a".into())));
     assert_eq!(read("1,2\n"), Ok((rows, String::new())));
     assert_eq!(read("X (cm),Y\n1,2\n"), read("1,2\n"));
-    assert!(matches!(read("z,y\n1,2\n"), Err(TableError::Column { asked, .. }) if asked == "x"));
+    assert_matches!(read("z,y\n1,2\n"), Err(TableError::Column { asked, .. }) if asked == "x");
     assert_eq!(read("1\n"), Err(TableError::Width { found: 1, features: 2 }));
     let file = DataFile::new("id,x\n a7 ,1\nid,x\nb8,2\n".into(), None);
     let id = |asked: &str| cells(&file, &Columns::default(), &[String::from(asked)], 2);

@@ -1,3 +1,5 @@
+use std::assert_matches;
+
 use proptest::prelude::*;
 use proptest::test_runner::RngSeed;
 
@@ -34,7 +36,7 @@ fn apply_slowly(state: &mut State, updates: &[Update]) {
         }
     };
     for tensor in &state.layout.tensors {
-        for i in tensor.offset..tensor.offset + tensor.len {
+        for (i, value) in (tensor.offset..).zip(&mut state.values[tensor.offset..][..tensor.len]) {
             for update in updates {
                 let sum = |coefficients: &[i64]| -> i128 {
                     let signed = coefficients.iter().enumerate().map(|(row, coefficient)| {
@@ -51,7 +53,6 @@ fn apply_slowly(state: &mut State, updates: &[Update]) {
                 let within = i % PAGE_SLOTS;
                 let set = words[within / 512][within % 16] >> (31 - within % 512 / 16) & 1;
                 let change = sum(&update.to) - sum(&update.from);
-                let value = &mut state.values[i];
                 *value = (i128::from(*value) + if set == 1 { -change } else { change }) as i32;
             }
         }
@@ -95,7 +96,7 @@ fn wrong_bases_are_refused() {
     assert_eq!(short, Err(StateError::Length { values: 1, parameters: 2 }));
     for value in [f32::NAN, f32::INFINITY, -1e30] {
         let error = State::from_base(specs(), vec![0.0, value]).unwrap_err();
-        assert!(matches!(error, StateError::Value { index: 1, .. }), "{error}");
+        assert_matches!(error, StateError::Value { index: 1, .. });
     }
 }
 

@@ -142,6 +142,8 @@ pub(super) fn write(topology: &Topology) -> String {
 
 #[cfg(test)]
 mod tests {
+    use std::assert_matches;
+
     use super::super::{Format, Position, parse};
     use super::*;
 
@@ -182,6 +184,6 @@ mod tests {
         assert_eq!(position, Position { line: 2, column: 33 });
         assert_eq!(source, TopologyError::UnknownNode { name: "b".into() });
         let error = parse(&text.replace("false", "true"), None).unwrap_err();
-        assert!(matches!(error, ParseError::Directed { .. }), "{error}");
+        assert_matches!(error, ParseError::Directed { .. });
     }
 }

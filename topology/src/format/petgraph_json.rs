@@ -143,6 +143,8 @@ pub(super) fn write<'a>(topology: &Topology, label: impl Fn(usize) -> Option<&'a
 
 #[cfg(test)]
 mod tests {
+    use std::assert_matches;
+
     use petgraph::graph::UnGraph;
     use petgraph::graphmap::UnGraphMap;
     use petgraph::prelude::{DiGraph, StableUnGraph};
@@ -201,7 +203,7 @@ mod tests {
     fn directed_graph_is_refused() {
         let graph = DiGraph::<(), ()>::from_edges([(0, 1)]);
         let error = read(&serde_json::to_string(&graph).unwrap()).unwrap_err();
-        assert!(matches!(error, ParseError::Directed { .. }), "{error}");
+        assert_matches!(error, ParseError::Directed { .. });
     }
 
     #[test]

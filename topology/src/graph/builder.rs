@@ -341,6 +341,8 @@ pub(crate) fn bare_number(text: &str) -> &str {
 
 #[cfg(test)]
 mod tests {
+    use std::assert_matches;
+
     use super::*;
 
     fn rated(rate: f64) -> Attributes {
@@ -378,7 +380,7 @@ mod tests {
         let mut builder = TopologyBuilder::numbered(2).unwrap();
         builder.add_edge(0, 1, rated(2.0)).unwrap();
         let error = builder.add_edge(1, 0, rated(3.0)).unwrap_err();
-        assert!(matches!(error, TopologyError::ConflictingEdge { attribute: "rate", .. }));
+        assert_matches!(error, TopologyError::ConflictingEdge { attribute: "rate", .. });
         assert_eq!(builder.finish().unwrap().0.edges()[0].rate, Some(2.0));
     }
 
@@ -394,7 +396,7 @@ mod tests {
             Attributes { loss: Some(f64::NAN), ..Attributes::default() },
         ] {
             let error = builder.add_edge(0, 1, bad).unwrap_err();
-            assert!(matches!(error, TopologyError::AttributeRange { .. }), "{bad:?}");
+            assert_matches!(error, TopologyError::AttributeRange { .. }, "{bad:?}");
         }
     }
 

@@ -162,6 +162,7 @@ pub const DENSE_NODES_MAX: usize = 512;
 
 #[cfg(test)]
 mod tests {
+    use std::assert_matches;
     use std::f64::consts::PI;
 
     use super::*;
@@ -217,11 +218,11 @@ mod tests {
     #[test]
     fn graphs_without_spectrum_are_refused() {
         let two = Topology::from_edges(2, []).unwrap();
-        assert!(matches!(uniform(&two), Err(SpectrumError::Topology(_))));
+        assert_matches!(uniform(&two), Err(SpectrumError::Topology(_)));
         let one = Topology::from_edges(1, []).unwrap();
         assert_eq!(uniform(&one), Err(SpectrumError::NoEdge));
         let pair = Topology::from_edges(2, [(0, 1)]).unwrap();
-        assert!(matches!(weighted(&pair, &[f64::NAN]), Err(SpectrumError::Weight { .. })));
+        assert_matches!(weighted(&pair, &[f64::NAN]), Err(SpectrumError::Weight { .. }));
         assert!(acid(&pair, 0.0).is_err());
     }
 

@@ -15,7 +15,7 @@ const LEVELS: [i8; 16] = [-127, -104, -83, -65, -49, -35, -22, -10, 1, 13, 25, 3
 pub(crate) fn to_q8_0(bytes: &[u8]) -> Vec<u8> {
     let level = |code: u8| LEVELS[usize::from(code)].cast_unsigned();
     let mut wide = Vec::with_capacity(2 * bytes.len());
-    for block in bytes.chunks_exact(BLOCK_LEN) {
+    for block in bytes.as_chunks::<BLOCK_LEN>().0 {
         let (scale, codes) = block.split_at(2);
         wide.extend(scale);
         wide.extend(codes.iter().map(|pair| level(pair & 15)));

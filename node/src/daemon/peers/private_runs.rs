@@ -114,7 +114,7 @@ impl Peers {
         if let Some(guest) = self.door.guest.as_ref().filter(|_| protocol.manifest().is_private()) {
             let request = network.request(peer, Request::Pass(guest.pass(&protocol.id())).encode());
             let is_inviter = self.door.inviter == node_of(peer);
-            self.door.shown = Some(request).filter(|_| is_inviter).or(self.door.shown);
+            self.door.shown = is_inviter.then_some(request).or(self.door.shown);
         }
     }
 

@@ -79,8 +79,8 @@ pub(super) fn run_plan(mut plan: LocalPlan, remote: &Remote) -> Result<u8> {
     own_rows::tell_gains(&members, &mut lines);
     let mut summary = Summary::new(args, topology, seconds, lines);
     summary.measure = Measure::new(&prepared.manifest.model);
-    summary.slots_per_round = Some(prepared.manifest.subspace.slots_per_round)
-        .filter(|_| prepared.manifest.sparse.is_none() && !prepared.manifest.is_black_box());
+    let has_slots = prepared.manifest.sparse.is_none() && !prepared.manifest.is_black_box();
+    summary.slots_per_round = has_slots.then_some(prepared.manifest.subspace.slots_per_round);
     summary.method = Some(prepared.manifest.method);
     summary.rmse = prepared.dataset.target.map(|(scale, _)| summary.loss.mean.sqrt() / scale);
     summary.baseline_accuracy = baseline_accuracy;

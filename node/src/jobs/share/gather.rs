@@ -169,6 +169,6 @@ impl Gathering {
             summary,
         };
         self.rows.founders.extend(summaries.map(named));
-        Ok(Some(self.rows).filter(|_| !is_stopped))
+        Ok((!is_stopped).then_some(self.rows))
     }
 }

@@ -2,6 +2,8 @@
 //!
 //! It stores nothing there. It has an identity of its own and asks for a hash, so the DHT's servers learn no peer id of a run.
 
+#![expect(unreachable_code, reason = "libp2p's derive passes on events that cannot occur")]
+
 use std::collections::BTreeMap;
 use std::num::NonZeroUsize;
 use std::sync::Arc;

@@ -1,5 +1,6 @@
 //! Listening, finding and dialing peers, and losing them.
 
+use std::assert_matches;
 use std::io::{Read, Write};
 
 use super::*;
@@ -189,10 +190,8 @@ async fn a_line_that_breaks_silently_is_noticed() {
     assert!(tokio::time::timeout(Duration::from_secs(3), idle).await.is_err());
     broken.store(true, std::sync::atomic::Ordering::SeqCst);
     let reason = a.until_among(&mut [&mut b], disconnected).await;
-    assert!(
-        matches!(&reason, DownReason::Lost(why) if why.contains("nothing arrived")),
-        "{reason}"
-    );
+    assert_matches!(&reason, DownReason::Lost(why) if why.contains("nothing arrived"),
+        "{reason}");
 }
 
 #[tokio::test]

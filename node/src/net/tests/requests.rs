@@ -1,5 +1,7 @@
 //! Requests and their answers.
 
+use std::assert_matches;
+
 use super::*;
 
 #[tokio::test]
@@ -20,7 +22,7 @@ async fn a_dropped_token_is_an_answer_too() {
     drop(b.until_among(&mut [&mut a], request).await);
     let (answered, result) = a.until_among(&mut [&mut b], response).await;
     assert_eq!(answered, id);
-    assert!(matches!(result, Err(RequestError::NoAnswer(_))), "{result:?}");
+    assert_matches!(result, Err(RequestError::NoAnswer(_)));
 }
 
 #[tokio::test]
@@ -53,5 +55,5 @@ async fn requests_are_bounded() {
     let long = a.network.request(b.id(), vec![5; tcp().request_len_max + 1]);
     let (id, result) = a.until(response).await;
     assert_eq!(id, long);
-    assert!(matches!(result, Err(RequestError::RequestTooLong { .. })));
+    assert_matches!(result, Err(RequestError::RequestTooLong { .. }));
 }

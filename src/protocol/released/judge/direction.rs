@@ -36,6 +36,8 @@ impl Direction {
 
 #[cfg(test)]
 mod tests {
+    use std::assert_matches;
+
     use super::*;
 
     fn after(rounds: &[(f32, f32)]) -> Direction {
@@ -46,16 +48,16 @@ mod tests {
 
     #[test]
     fn wrong_labels_are_opposed_and_other_classes_are_not() {
-        assert!(matches!(after(&[(-0.1, 0.5), (-0.35, 0.1)]), Direction::Opposed(_)));
-        assert!(matches!(after(&[(-0.4, -0.8)]), Direction::Watched(_)));
-        assert!(matches!(after(&[(-0.15, -0.8), (-0.25, -0.8)]), Direction::Watched(_)));
+        assert_matches!(after(&[(-0.1, 0.5), (-0.35, 0.1)]), Direction::Opposed(_));
+        assert_matches!(after(&[(-0.4, -0.8)]), Direction::Watched(_));
+        assert_matches!(after(&[(-0.15, -0.8), (-0.25, -0.8)]), Direction::Watched(_));
         assert_eq!(after(&[(-0.15, -0.8), (-0.25, -0.8), (-0.4, -0.8)]), Direction::Accepted);
     }
 
     #[test]
     fn a_member_that_has_agreed_stays_and_one_that_mends_its_labels_comes_back() {
         assert_eq!(after(&[(0.6, 0.5), (-0.9, 0.0), (-0.9, 0.0)]), Direction::Accepted);
-        assert!(matches!(after(&[(-0.5, 0.0), (0.0, 0.0), (0.0, 0.0)]), Direction::Opposed(_)));
-        assert!(matches!(after(&[(-0.5, 0.0), (0.4, 0.0), (0.4, 0.0)]), Direction::Watched(_)));
+        assert_matches!(after(&[(-0.5, 0.0), (0.0, 0.0), (0.0, 0.0)]), Direction::Opposed(_));
+        assert_matches!(after(&[(-0.5, 0.0), (0.4, 0.0), (0.4, 0.0)]), Direction::Watched(_));
     }
 }

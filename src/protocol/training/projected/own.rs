@@ -151,7 +151,7 @@ impl ProjectedTraining {
         let records = &mut own.records;
         // A closed segment stays as it is, because voters may already have voted for it.
         let is_final = records.closed || records.counts.len() > rounds;
-        let pace = Some(times).filter(|_| has_pace && !records.bytes.is_empty());
+        let pace = (has_pace && !records.bytes.is_empty()).then_some(times);
         let has_loss = run.rules.manifest.has_loss_reports();
         let spsa = self
             .worker

@@ -120,7 +120,7 @@ impl Inspector<'_> {
         let voters = self.protocol.state().voters().voting().len();
         let missing = needed.saturating_sub(voters - absent.len());
         if missing == 0 {
-            return Some(stalled.to_owned()).filter(|_| !self.protocol.is_resting());
+            return (!self.protocol.is_resting()).then(|| stalled.to_owned());
         }
         if let Some(cut) = self.cut() {
             return Some(format!(
