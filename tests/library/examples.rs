@@ -9,7 +9,11 @@ use crate::support::{Home, Running, run_command};
 /// `cargo test` builds the examples beside the program.
 fn example(home: &Home, name: &str) -> Command {
     let path = Path::new(env!("CARGO_BIN_EXE_rumormill")).with_file_name("examples").join(name);
-    home.command_of(path.to_str().unwrap())
+    // In the background or under `nohup`, the tests ignore signals, and a child would inherit that.
+    // Only GNU's `env` can undo it.
+    let mut command = home.command_of("env");
+    command.args(cfg!(target_os = "linux").then_some("--default-signal")).arg(path);
+    command
 }
 
 #[test]
