@@ -316,9 +316,9 @@ fn run_files_with_mistakes_are_refused_with_the_key() {
         ("batch = 256", "batsch = 256", &["batsch"]),
         ("[node]", "[nodes]", &["nodes"]),
         (
-            "version = 25",
+            "version = 26",
             "version = 1",
-            &["version", "is 1", "speaks versions [15, 19, 20, 21, 22, 23, 24, 25]"],
+            &["version", "is 1", "speaks versions [15, 19, 20, 21, 22, 23, 24, 25, 26]"],
         ),
         ("batch = 256", "batch = 0", &["batch", "between 1 and"]),
         ("batch = 256", "batch = many", &["line "]),

@@ -11,14 +11,14 @@ use bincode::{Decode, Encode, impl_borrow_decode};
 use crate::base::codec;
 use crate::run::manifest::{
     Admission, DIRECT_VERSION, Founders, HARDENED_VERSION, JSON_LEN_MAX, LOCAL_STEPS_VERSION,
-    Manifest, ManifestError, MethodKind, OLDEST_VERSION, PROTOCOL_VERSION, RATINGS_VERSION,
-    REFERENCES_VERSION, VERDICTS_VERSION, is_default, require,
+    MOMENTA_VERSION, Manifest, ManifestError, MethodKind, OLDEST_VERSION, PROTOCOL_VERSION,
+    RATINGS_VERSION, REFERENCES_VERSION, VERDICTS_VERSION, is_default, require,
 };
 use crate::sparse::settings::Sparse;
 use crate::spsa::size;
 
 /// Runs of these versions go on. The others were never released.
-const VERSIONS: [u16; 8] = [
+const VERSIONS: [u16; 9] = [
     OLDEST_VERSION,
     LOCAL_STEPS_VERSION,
     HARDENED_VERSION,
@@ -26,6 +26,7 @@ const VERSIONS: [u16; 8] = [
     VERDICTS_VERSION,
     DIRECT_VERSION,
     RATINGS_VERSION,
+    MOMENTA_VERSION,
     PROTOCOL_VERSION,
 ];
 

@@ -40,7 +40,7 @@ use crate::run::{guard, stopping};
 use crate::sparse::settings::Sparse;
 
 /// The version of protocol and manifest. `ARCHITECTURE.md` lists the version of each release.
-pub const PROTOCOL_VERSION: u16 = 25;
+pub const PROTOCOL_VERSION: u16 = 26;
 
 /// The version of release 0.1.0.
 pub const OLDEST_VERSION: u16 = 15;
@@ -62,6 +62,9 @@ pub const DIRECT_VERSION: u16 = 23;
 
 /// The version of release 0.7.0.
 pub const RATINGS_VERSION: u16 = 24;
+
+/// The version of release 0.8.0.
+pub const MOMENTA_VERSION: u16 = 25;
 
 /// Maximum length of a manifest's JSON, in bytes. With the most founders, it has about 300 kB. Parsing allocates a multiple of it.
 pub(crate) const JSON_LEN_MAX: usize = 1 << 19;
@@ -670,6 +673,6 @@ mod tests {
     fn only_released_versions_and_the_present_one_are_accepted() {
         let accepts =
             |version: &u16| Manifest { version: *version, ..Manifest::template() }.check().is_ok();
-        assert_eq!(Vec::from_iter((0..30).filter(accepts)), [15, 19, 20, 21, 22, 23, 24, 25]);
+        assert_eq!(Vec::from_iter((0..30).filter(accepts)), [15, 19, 20, 21, 22, 23, 24, 25, 26]);
     }
 }
