@@ -275,10 +275,22 @@ impl<V> Decision<V> {
         }
     }
 
-    /// Number of voters that have said something in the present view.
-    pub fn heard(&self) -> usize {
-        let spoke = |voter: &&Voter| voter.votes[0] + voter.skip + voter.last > 0;
-        self.views.get(&self.view).map_or(0, |count| count.voters.iter().filter(spoke).count())
+    /// Whether the view before the present one has ended without a quorum of votes.
+    pub fn follows_a_skip(&self) -> bool {
+        self.view > 1 && self.notarized(self.view - 1).is_none()
+    }
+
+    /// Whether a voter has said anything in this decision.
+    pub fn has_spoken(&self, voter: Origin) -> bool {
+        self.views.keys().any(|view| self.has_spoken_in(*view, voter))
+    }
+
+    /// Whether a voter has said anything in a view.
+    pub fn has_spoken_in(&self, view: View, voter: Origin) -> bool {
+        let Some((count, position)) = self.views.get(&view).zip(self.position(voter)) else {
+            return false;
+        };
+        count.voters.get(position).is_some_and(|said| said.votes[0] + said.skip + said.last > 0)
     }
 
     /// The value of a digest.

@@ -12,6 +12,11 @@ use bincode::{Decode, Encode, impl_borrow_decode};
 use rumormill_base::id::{NodeId, RunId};
 use rumormill_base::keys::{Keys, Scheme, Signature};
 
+/// What a ticket names instead of a run if it counts for every run of the key that has signed it.
+///
+/// The ticket in a run file is of this kind, because users change the file before the start.
+pub const ANY_RUN: RunId = RunId([0; 32]);
+
 /// The public part of a ticket.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Encode, Decode)]
 pub struct Ticket {
@@ -112,8 +117,17 @@ pub struct Pass {
 impl Pass {
     /// Whether it is of this run, and was made for this node.
     pub fn is_for(&self, run: &RunId, scheme: Scheme, run_key: &NodeId, bearer: &NodeId) -> bool {
-        self.ticket.is_valid(run, scheme, run_key)
-            && scheme.verify(&self.ticket.key, &pass_statement(bearer), &self.signature)
+        self.ticket.is_valid(run, scheme, run_key) && self.is_signed_for(scheme, bearer)
+    }
+
+    /// Whether the ticket's key has made it for this node. That says nothing about the ticket.
+    pub fn is_signed_for(&self, scheme: Scheme, bearer: &NodeId) -> bool {
+        scheme.verify(&self.ticket.key, &pass_statement(bearer), &self.signature)
+    }
+
+    /// Whether it claims to come from [a member](Guest::of_member), whose id is the ticket's key.
+    pub fn is_of_member(&self) -> bool {
+        self.ticket.terms.uses == 0
     }
 }
 
@@ -150,6 +164,13 @@ impl Guest {
         Guest { ticket: Ticket { key, terms, signature }, keys }
     }
 
+    /// A member's own key in the place of a ticket. It lets the member ask questions under another
+    /// identity after its ticket is spent, and lets nobody join.
+    pub fn of_member(keys: Keys) -> Guest {
+        let signature = Signature([0; 64]);
+        Guest { ticket: Ticket { key: keys.id(), terms: Terms::lasting(0), signature }, keys }
+    }
+
     /// The pass of a node that has this ticket.
     pub fn pass(&self, bearer: &NodeId) -> Pass {
         Pass { ticket: self.ticket, signature: self.keys.sign(&pass_statement(bearer)) }
@@ -162,9 +183,11 @@ impl Guest {
 }
 
 impl Ticket {
-    /// Whether the run's key signed it.
+    /// Whether the run's key signed it, for this run or for [`ANY_RUN`].
     pub fn is_valid(&self, run: &RunId, scheme: Scheme, run_key: &NodeId) -> bool {
-        scheme.verify(run_key, &ticket_statement(run, &self.key, self.terms), &self.signature)
+        [run, &ANY_RUN].into_iter().any(|run| {
+            scheme.verify(run_key, &ticket_statement(run, &self.key, self.terms), &self.signature)
+        })
     }
 }
 
@@ -200,5 +223,18 @@ mod tests {
         assert!(!is_for(&more, &run, &friend));
         let forged = Guest::new(&run, &Keys::simulated(9), Keys::simulated(1), Terms::lasting(2));
         assert!(!is_for(&forged.invite(&run, &friend), &run, &friend));
+    }
+
+    #[test]
+    fn a_ticket_for_any_run_needs_the_runs_key_and_a_members_key_is_no_ticket() {
+        let (run, run_key) = (RunId([3; 32]), Keys::simulated(0));
+        let friend = Keys::simulated(2).id();
+        let invites = |guest: Guest| {
+            guest.invite(&run, &friend).is_for(&run, Scheme::Simulated, &run_key.id(), &friend)
+        };
+        let of_key = |key: &Keys| Guest::new(&ANY_RUN, key, Keys::simulated(1), Terms::lasting(2));
+        assert!(invites(of_key(&run_key)));
+        assert!(!invites(of_key(&Keys::simulated(9))));
+        assert!(!invites(Guest::of_member(Keys::simulated(1))));
     }
 }

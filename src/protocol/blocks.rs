@@ -231,6 +231,7 @@ impl Protocol {
                 | Response::Private
                 | Response::Addresses(_)
                 | Response::Refused(_)
+                | Response::Present(_)
                 | Response::Gathering { .. },
             )
             | None => {}

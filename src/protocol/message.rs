@@ -15,7 +15,7 @@ use crate::consensus::ledger::{Evidence, SegmentDelta};
 use crate::consensus::result::SignedResult;
 use crate::consensus::simplex::{View, VoteKind, VoteSignature};
 use crate::consensus::tally::VoteRequest;
-use crate::consensus::ticket::Pass;
+use crate::consensus::ticket::{Pass, Revocation};
 use crate::run::manifest::Manifest;
 use crate::run::name::SignedName;
 
@@ -222,7 +222,7 @@ pub enum Request {
     },
     /// This node has a ticket. The answer is [`Response::Nothing`] if it counts, and otherwise [`Response::Refused`].
     Pass(Pass),
-    /// Where other members are. Only for runs of version 20.
+    /// Where other members are.
     Addresses,
     /// The [summary](crate::data::summary::Summary) of a founder's rows, as JSON, for a creator that is [`Response::Gathering`].
     /// In a run of scripts, it is a summary of a member's input features, for its neighbors.
@@ -243,6 +243,11 @@ pub enum Request {
     },
     /// How far this friend is. The receiver tells its user.
     Stage(super::stage::StageReport),
+    /// The run's creator has revoked these tickets and members, and no decision has that yet.
+    Revoked(Vec<Revocation>),
+    /// This node has finished the run, and has met the members at these places of the roster at its
+    /// end. The answer is a [`Response::Present`].
+    Finished(Vec<u16>),
 }
 
 /// Why a node does not fit a run. Only its own user learns the details, because they may show its rows.
@@ -337,6 +342,8 @@ pub enum Response {
     },
     /// Certified heights in order, with their verdicts.
     JudgedHistory(Vec<StoredHeight>),
+    /// The members that the neighbor knows to be there, by their places in the roster.
+    Present(Vec<u16>),
 }
 
 impl Frame {

@@ -6,6 +6,7 @@
 //!   happens any more.
 //! - [`away`] makes nodes leave in turn, for up to two minutes of a long run.
 //! - [`byzantine`] adds the tolerated number of faulty nodes, each with one of [`FAULTS`].
+//! - `groups` lets nearly a third of the voters fail together.
 //! - `votes` has what people do with their machines: evenings, friends, backups and copies.
 //!
 //! Seeds from [`SPSA_SEEDS`] on have SPSA, and those from [`SPARSE_SEEDS`] on the sparse method.
@@ -29,6 +30,7 @@ use crate::bookkeeper::Bookkeeper;
 use crate::link::LinkModel;
 use crate::network::{Action, Simulation, founders};
 
+mod groups;
 mod votes;
 
 /// Faults that change frames. Their order decides the streams of random numbers.
@@ -87,6 +89,8 @@ pub enum Trouble {
     Restored,
     /// A machine and its copy are used in turn.
     Copies,
+    /// Nearly a third of up to 40 voters fail together.
+    Groups,
 }
 
 impl Trouble {
@@ -97,6 +101,8 @@ impl Trouble {
         // Every other turn has the kinds of `votes`, so that a seed of the first five kinds stays what it was.
         match (seed / 5) % 2 {
             0 => all[seed as usize % 5],
+            // Such a run has many nodes, and takes long.
+            _ if seed % 50 == 49 => Trouble::Groups,
             _ => *votes.get(seed as usize % 5).unwrap_or(&Trouble::Faults),
         }
     }
@@ -122,6 +128,7 @@ impl Trouble {
             Trouble::Friends => votes::friends(seed),
             Trouble::Restored => votes::restored(seed),
             Trouble::Copies => votes::copies(seed),
+            Trouble::Groups => groups::groups(seed),
         }
     }
 }

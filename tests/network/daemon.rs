@@ -64,6 +64,15 @@ fn port(address: &str) -> u16 {
     digits.unwrap().parse().expect("a port")
 }
 
+/// A new ticket of a run, which leads to the node of a data directory.
+pub(crate) fn ticket(run_file: &Path, directory: &Path) -> String {
+    let invite = || run(&["invite", "--run", text(run_file), "--data-dir", text(directory)]);
+    wait_until("the node has an address", || directory.join("addresses").exists());
+    let ended = invite();
+    let ticket = ended.stdout.trim().strip_prefix("rumormill join ");
+    ticket.unwrap_or_else(|| panic!("{ended:#?}")).to_owned()
+}
+
 pub(crate) fn certified(height: u64) -> String {
     format!("certified height={height} ")
 }
@@ -249,12 +258,14 @@ fn an_interrupted_node_ends_cleanly_and_the_same_command_goes_on() {
 
 #[test]
 #[ignore = "longer: takes a few seconds"]
-fn a_node_of_another_run_is_refused_on_both_sides_with_the_field_that_differs() {
+fn a_node_with_a_changed_run_file_is_refused_on_both_sides_with_the_field_that_differs() {
     let folder = folder();
     let other_folder = folder.path().join("other");
     std::fs::create_dir(&other_folder).unwrap();
     let run = init(folder.path(), 2, &["--rounds", "16"]);
-    let other_run = init(&other_folder, 2, &["--rounds", "16", "--batch", "32"]);
+    let other_run = other_folder.join("run.toml");
+    let changed = std::fs::read_to_string(&run).unwrap().replace("batch = 256", "batch = 32");
+    std::fs::write(&other_run, changed).unwrap();
     let first = node(&folder.path().join("a"), &["--run", text(&run)]);
     let peer = ["--peer", &address(&first)];
     let args = [&["--run", text(&other_run)], &peer[..]].concat();
@@ -277,11 +288,11 @@ fn a_node_may_fetch_the_run_from_another_one() {
     let peer = address(&first);
     let second = node(&folder.path().join("b"), &["--run", text(&run), "--peer", &peer]);
     let joined = folder.path().join("joined");
-    let third = start("join", &joined, &[&peer]);
+    let third = start("join", &joined, &[&ticket(&run, &folder.path().join("a"))]);
     all_identical(vec![first, second, third]);
     let manifest = |path: &Path| {
         let text = std::fs::read_to_string(path).unwrap();
-        text.split("[node]").next().unwrap().to_owned()
+        text.split_once("\n[run]\n").unwrap().1.split("[node]").next().unwrap().to_owned()
     };
     assert_eq!(manifest(&joined.join("run.toml")), manifest(&run));
 }

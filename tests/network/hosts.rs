@@ -188,8 +188,8 @@ fn without_multicast_a_node_says_what_to_do_and_that_works() {
     let path = init(&folder, 2, "48");
     let [a, b] = ["a", "b"].map(|name| text(&folder.path().join(name)).to_owned());
     let first = network.node("h0", &["--run", &path, "--data-dir", &a]);
-    let says = first.wait_for("on a new machine run: rumormill join ");
-    let address = says.split("rumormill join ").nth(1).unwrap().split(' ').next().unwrap();
+    let says = first.wait_for("give a node that has run.toml --peer ");
+    let address = says.split("--peer ").nth(1).unwrap().split(' ').next().unwrap();
     let survey = network.start("h0", &["doctor", "--data-dir", &a]).end().stderr;
     let code = survey.split_whitespace().last().unwrap();
     let compared =
@@ -198,8 +198,7 @@ fn without_multicast_a_node_says_what_to_do_and_that_works() {
         compared.contains("neither machine hears") && compared.contains("ok       other node"),
         "{compared}"
     );
-    let args = ["join", address, "--json", "--log", "debug", "--data-dir", &b];
-    let second = network.start("h1", &args);
+    let second = network.node("h1", &["--run", &path, "--peer", address, "--data-dir", &b]);
     all_identical(vec![first, second]);
 }
 

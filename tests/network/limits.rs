@@ -55,7 +55,7 @@ fn a_friend_gets_data_and_a_late_model_at_100_kbit_per_second() {
     std::fs::write(home.path("long.csv"), csv(&clusters(6500, 0))).unwrap();
     let creator = start(
         &home,
-        "share --members 1 --data long.csv --with-data --model mlp:8 --rounds 400 --data-dir a",
+        "share --members 1 --admission open --data long.csv --with-data --model mlp:8 --rounds 400 --data-dir a",
     );
     creator.wait_for("the run is finished");
     let line = slow_line(port(&creator));
@@ -77,7 +77,7 @@ fn a_friend_gets_data_and_a_late_model_at_100_kbit_per_second() {
 fn a_second_friend_gets_a_part_of_the_data_from_the_first() {
     let home = Home::new();
     std::fs::write(home.path("long.csv"), csv(&clusters(170_000, 0))).unwrap();
-    let share = "share --members 1 --data long.csv --with-data --model softmax --rounds 100000 --gradient-rate 5";
+    let share = "share --members 1 --admission open --data long.csv --with-data --model softmax --rounds 100000 --gradient-rate 5";
     let creator = start(&home, &format!("{share} --up-limit 8Mbit/s --data-dir a"));
     let join = format!("join 127.0.0.1:{} --gradient-rate 5 --log debug", port(&creator));
     let first = start(&home, &format!("{join} --data-dir b"));

@@ -4,6 +4,7 @@ use std::path::Path;
 
 use crate::network::daemon::{
     ENDLESS, LONG, PACED, address, all_identical, certified, go_on_together, init, node, start,
+    ticket,
 };
 use crate::support::{Running, clusters, csv, folder, run, text, usually};
 
@@ -14,10 +15,10 @@ fn ticket_in(line: &str) -> String {
 
 #[test]
 #[ignore = "processes: takes long"]
-fn a_run_with_one_founder_is_joined_like_any_other() {
+fn an_open_run_with_one_founder_is_joined_by_its_address() {
     let folder = folder();
     let rounds = ["--rounds", "480", "--slots-per-round", "64", "--rounds-per-height", "4"];
-    let run = init(folder.path(), 1, &rounds);
+    let run = init(folder.path(), 1, &[&rounds[..], &["--admission", "open"]].concat());
     let first = node(&folder.path().join("a"), &[&["--run", text(&run)], &PACED[..]].concat());
     let peer = address(&first);
     first.wait_for(&certified(2));
@@ -204,7 +205,7 @@ fn a_closed_run_names_who_is_missing_in_it() {
     let (founder, stranger) = (id("a"), id("b"));
     let text_of = std::fs::read_to_string(&path).unwrap();
     let closed = text_of
-        .replace("admission = \"open\"", "admission = \"closed\"")
+        .replace("admission = \"invited\"", "admission = \"closed\"")
         .lines()
         .map(|line| match line.starts_with("founders = ") {
             true => format!("founders = {{ members = [{founder}] }}\n"),
@@ -249,8 +250,11 @@ fn a_run_that_lost_its_voters_is_continued_as_a_new_one() {
     let begun = node(&folder.path().join("new"), &paced);
     let peer = address(&begun);
     begun.wait_for(&certified(1));
-    // A new node joins by address alone. A member of the old run follows with its old command.
-    let joined = start("join", &folder.path().join("d"), &[&[&*peer], &PACED[..]].concat());
+    // A new node needs a ticket. A member of the old run follows with its old command.
+    let refused = start("join", &folder.path().join("d"), &[&peer]).end();
+    assert!(refused.code == 1 && refused.stderr.contains("for invited members"), "{refused:#?}");
+    let ticket = ticket(&new, &folder.path().join("new"));
+    let joined = start("join", &folder.path().join("d"), &[&[&*ticket], &PACED[..]].concat());
     let old = [&["--run", text(&path)], &PACED[..], &["--peer", &peer]].concat();
     let back = node(&folder.path().join("c"), &old);
     back.wait_for("this node goes on in run");

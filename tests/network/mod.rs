@@ -1,5 +1,6 @@
 //! Nodes in separate processes: they join, lie, crash and lose their links.
 
+mod admission;
 pub(crate) mod daemon;
 mod ending;
 pub(crate) mod fault;

@@ -153,7 +153,7 @@ fn a_run_by_invitation_gives_strangers_nothing_and_its_members_find_each_other()
     let ended =
         node(&path("other/a"), &[&["--run", text(&other), "--peer", &peer], &PACED[..]].concat())
             .end();
-    assert!(ended.code == 0 && !ended.stderr.contains("another run"), "{ended:#?}");
+    assert!(ended.code == 0 && !ended.stderr.contains(" here and "), "{ended:#?}");
 
     let friends =
         ["b", "c", "d"].map(|name| start("join", &path(name), &[&[&*ticket], &PACED[..]].concat()));

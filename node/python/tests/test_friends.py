@@ -141,7 +141,7 @@ def test_a_friend_without_a_vote_ends_with_the_member_that_decides_alone(person)
     begun = str(Path("begun").absolute())
     anna = with_script(person, "anna", STEPS="2400", EACH_STEP=f"os.path.exists({begun!r}) or time.sleep(0.05)")
     ben = with_script(person, "ben", STEPS="2400", EACH_STEP=f"step < 8 or open({begun!r}, 'w'); time.sleep(0.1)")
-    share = anna.node(f"share --members 1 --up-limit 10kB/s {TRAIN}")
+    share = anna.node(f"share --members 1 --admission open --up-limit 10kB/s {TRAIN}")
     address = re.search(r"/ip4/\S+", share.line("listening on"))[0]
     join = ben.node(f"join {address} {TRAIN}")
     share.end()

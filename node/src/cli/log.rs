@@ -40,7 +40,7 @@ pub(crate) fn start(level: &str, format: LogFormat) -> Result<(), String> {
     let directives = match level {
         "error" | "warn" | "info" | "debug" | "trace" => {
             // Their lines come in healthy runs, too: one for every interface without a route.
-            let silent = "yamux=off,libp2p_mdns=off,quinn_udp=off,libp2p_upnp=off";
+            let silent = "yamux=off,libp2p_mdns=off,quinn_udp=off,igd_next=off";
             format!("warn,libp2p=error,{silent},rumormill={level},rumormill_node={level}")
         }
         other => other.into(),

@@ -9,11 +9,16 @@ use rumormill::run::manifest::Manifest;
 use serde::{Deserialize, Serialize};
 
 use crate::config::node_settings::{self, NodeSettings};
+use crate::config::ticket::TicketSecret;
 
 /// The content of `run.toml`.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct RunFile {
+    /// The secret that admits this file's holders. [`RunFile::render`] leaves it out, so that it
+    /// reaches no copy of the file.
+    #[serde(default, deserialize_with = "super::text::deserialize", skip_serializing)]
+    pub invitation: Option<TicketSecret>,
     /// The manifest. All nodes have the same.
     pub run: Manifest,
     /// This node's own settings.
@@ -111,8 +116,8 @@ const RUN_COMMENTS: &[(&str, &str)] = &[
     ),
     (
         "admission",
-        "Nodes that may join later: open (all, but without a ticket they have no vote), invited \
-         (with a ticket), closed (none).",
+        "Nodes that may join: invited (those with this file's invitation or a ticket), open (all, \
+         but the others get no vote), closed (only the founders).",
     ),
     ("trial_s", "Seconds that an invited member works before it votes."),
     ("lapse_s", "Seconds without records after which a member loses its vote."),
@@ -131,6 +136,7 @@ const RUN_COMMENTS: &[(&str, &str)] = &[
          data.",
     ),
     ("continues", "The run that this one continues. Zeros: the base model comes from a file."),
+    ("earlier_members", "The members of that run. They need no ticket."),
     (
         "method",
         "spsa: all members run the model forwards only, on Poisson clocks. sparse: they train all parameters with AdamW.",
@@ -170,7 +176,12 @@ const FAULTS_COMMENTS: &[(&str, &str)] = &[
 ];
 
 impl RunFile {
-    /// Writes the file's text, with a comment above every key.
+    /// A file without an invitation and without faults.
+    pub fn new(run: Manifest, node: NodeSettings) -> RunFile {
+        RunFile { invitation: None, run, node, faults: None }
+    }
+
+    /// Writes the file's text, with a comment above every key, and without its invitation.
     pub fn render(&self) -> Result<String> {
         let mut table = toml::Table::try_from(self)?;
         if let Some(toml::Value::Table(run)) =
@@ -210,8 +221,10 @@ impl RunFile {
             let found = || (error.span().map_or(0, |span| span.start), error.message().to_owned());
             let (place, message) = wrong_setting(&text).unwrap_or_else(found);
             let line = 1 + text.get(..place).unwrap_or_default().matches('\n').count();
-            let words: String =
-                text.lines().nth(line - 1).unwrap_or_default().trim().chars().take(120).collect();
+            let words = text.lines().nth(line - 1).unwrap_or_default().trim();
+            // An error must not show the secret.
+            let words = if words.contains("invitation") { "invitation" } else { words };
+            let words: String = words.chars().take(120).collect();
             let message = message.trim_end().replace('\n', ", ");
             anyhow::anyhow!("{}, line {line} ({words}): {message}", path.display())
         })?;
@@ -290,6 +303,7 @@ mod tests {
     #[test]
     fn a_rendered_file_reads_back_and_every_key_has_a_comment() {
         let file = RunFile {
+            invitation: None,
             run: Manifest { faulty: Some(0), ..Manifest::template() },
             node: NodeSettings {
                 inputs: Inputs {
@@ -328,7 +342,7 @@ mod tests {
     #[test]
     fn a_wrong_key_is_refused_with_its_line() {
         let (run, node) = (Manifest::template(), NodeSettings::default());
-        let text = RunFile { run, node, faults: None }.render().unwrap();
+        let text = RunFile::new(run, node).render().unwrap();
         let folder = tempfile::tempdir().unwrap();
         let path = folder.path().join("run.toml");
         for (right, wrong, problem) in [

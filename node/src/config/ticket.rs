@@ -12,6 +12,9 @@ use crate::net::{reach, with_peer};
 /// What a ticket's text begins with.
 const PREFIX: &str = "rumor";
 
+/// What the text of a run file's invitation begins with.
+const INVITATION_PREFIX: &str = "invite";
+
 /// Version of the text.
 const VERSION: u8 = 1;
 
@@ -38,8 +41,9 @@ pub struct TicketLine {
 }
 
 /// The secret part of a ticket.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, derive_more::Debug, PartialEq, Eq)]
 pub struct TicketSecret {
+    #[debug(skip)]
     seed: [u8; 16],
     terms: Terms,
     signature: Signature,
@@ -61,6 +65,27 @@ impl TicketSecret {
         let ticket =
             ticket::Ticket { key: keys.id(), terms: self.terms, signature: self.signature };
         Guest { ticket, keys }
+    }
+
+    /// The secret as one word, as a run file has it.
+    pub fn to_text(&self) -> String {
+        let bytes = codec::encode(&(self.seed, self.terms, self.signature));
+        format!("{INVITATION_PREFIX}{}", bs58::encode(bytes).with_check().into_string())
+    }
+}
+
+impl std::str::FromStr for TicketSecret {
+    type Err = &'static str;
+
+    fn from_str(text: &str) -> Result<TicketSecret, &'static str> {
+        let damaged = "the invitation is damaged; copy the run file from its creator again";
+        let word = text.trim().strip_prefix(INVITATION_PREFIX).ok_or(damaged)?;
+        if word.len() > LEN_MAX {
+            return Err(damaged);
+        }
+        let bytes = bs58::decode(word).with_check(None).into_vec().map_err(|_| damaged)?;
+        let (seed, terms, signature) = codec::decode::<_, LEN_MAX>(&bytes).map_err(|_| damaged)?;
+        Ok(TicketSecret { seed, terms, signature })
     }
 }
 
@@ -182,6 +207,9 @@ mod tests {
         let text = ticket.to_text();
         assert!(text.len() < 400 && TicketLine::is_named(&text), "{text}");
         assert_eq!(TicketLine::parse(&format!(" {text}\n")).unwrap(), ticket);
+        assert_eq!(secret.to_text().parse(), Ok(secret));
+        assert!(secret.to_text()[..60].parse::<TicketSecret>().is_err());
+        assert!(!format!("{ticket:?}").contains("seed"));
         let guest = secret.guest();
         assert!(guest.ticket.is_valid(&run, Scheme::Ed25519, &run_key.id()));
         let (start, end) = text.split_at(text.len() / 2);

@@ -30,10 +30,10 @@ impl Daemon {
         if self.life.stay || !self.protocol.is_finished() {
             return false;
         }
-        self.presence.note_end(&self.protocol, self.peers.links.keys());
+        self.at_end.follow(&self.protocol, &self.peers.links, &mut self.network);
         let awaits = match was_finished {
-            true => !self.presence.lacking(&self.protocol, self.now()).is_empty(),
-            false => self.awaits_somebody(),
+            true => !self.at_end.lacking(&self.protocol, self.now()).is_empty(),
+            false => self.awaits_somebody() || self.at_end.awaits_answers(),
         };
         self.protocol.is_done(self.now(), awaits)
             && self.sync.serving.time_left(&self.protocol, Instant::now()).is_none()
@@ -48,10 +48,7 @@ impl Daemon {
     /// Why this node may not take part, if it knows.
     pub(super) fn refusal(&self) -> Option<Refusal> {
         let is_removed = self.protocol.state().voters().is_revoked(&self.protocol.id());
-        // An inviter that is behind may not know that this node has joined in time.
-        let is_member = self.protocol.state().roster().origin(&self.protocol.id()).is_some();
-        let told = self.peers.door.refusal.filter(|told| !is_member || *told == Refusal::Removed);
-        is_removed.then_some(Refusal::Removed).or(told)
+        is_removed.then_some(Refusal::Removed).or_else(|| self.peers.refusal(&self.protocol))
     }
 
     /// Whether a node that leaves has done all that the others need of it, or has waited long enough.
@@ -127,7 +124,7 @@ impl Daemon {
         let guard =
             self.protocol.state().guard().filter(|_| self.protocol.manifest().has_scripts());
         let ruin = guard.is_some_and(script_loss::is_ruined).then_some(Failure::Diverged);
-        let lacking = self.presence.lacking(&self.protocol, self.now());
+        let lacking = self.at_end.lacking(&self.protocol, self.now());
         let lacking = Vec::from_iter(lacking.iter().map(|id| self.names.label(id)));
         let mut status_report = self.inspect().status_report();
         let mut treatments = Vec::new();

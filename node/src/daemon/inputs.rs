@@ -5,6 +5,7 @@ use std::time::{Duration, Instant};
 use libp2p::PeerId;
 use rumormill::base::id::{Height, NodeId};
 use rumormill::base::time::Time;
+use rumormill::consensus::ticket::Revocation;
 use rumormill::model::params::State;
 use rumormill::protocol::message::{Request, Response};
 use rumormill::protocol::{CatchUp, Entry, Input, Offence, Protocol};
@@ -43,6 +44,7 @@ impl Daemon {
                 let Some(node) = node_of(peer) else { return Ok(()) };
                 if had_link {
                     self.presence.on_absent(&self.protocol, node);
+                    self.peers.seek_soon();
                 }
                 self.feed(Input::Disconnected(node))?;
             }
@@ -52,6 +54,8 @@ impl Daemon {
                     self.peers.charge_request(&self.protocol, peer, bytes, token)
                 {
                     self.serve(peer, &bytes, token);
+                    // The peer's first frame may follow its ticket at once.
+                    self.link_admitted()?;
                 }
             }
             NetworkEvent::Response { id, result, peer, .. } => {
@@ -71,6 +75,7 @@ impl Daemon {
     fn on_frame(&mut self, peer: PeerId, bytes: Vec<u8>) -> Result<(), DaemonError> {
         let Some(from) = node_of(peer) else { return Ok(()) };
         let (len, before) = (bytes.len(), self.protocol.stats());
+        let bytes = self.peers.without_strangers(&self.protocol, &from, bytes);
         self.feed(Input::Frame { from, bytes })?;
         let after = self.protocol.stats();
         let signatures = after.signatures.saturating_sub(before.signatures);
@@ -96,14 +101,7 @@ impl Daemon {
     ) -> Result<(), DaemonError> {
         if self.presence.on_twin(&self.protocol, id, answer.as_deref())?
             || self.names.on_answer(id, answer.as_deref())
-            || self.peers.on_shown(&self.protocol, &mut self.network, peer, id, answer.as_deref())
-            || self.peers.on_addresses(
-                &self.protocol,
-                &mut self.network,
-                peer,
-                id,
-                answer.as_deref(),
-            )
+            || node_of(peer).is_some_and(|node| self.on_peers_answer(node, id, answer.as_deref()))
         {
             return Ok(());
         }
@@ -138,10 +136,22 @@ impl Daemon {
         self.feed(Input::Response { from, response })
     }
 
+    /// Takes an answer about tickets, addresses or members. Returns whether it is one.
+    fn on_peers_answer(&mut self, node: NodeId, id: RequestId, answer: Option<&[u8]>) -> bool {
+        let Daemon { peers, protocol, network, sync, at_end, .. } = self;
+        peers.on_shown(protocol, network, node, id, answer)
+            || peers.on_which_run(protocol, network, sync, (node, id), answer)
+            || peers.on_addresses(protocol, network, node, id, answer)
+            || peers.revocations.on_answer(node, id, answer)
+            || at_end.on_answer(protocol, node, id, answer)
+    }
+
     pub(super) fn serve(&mut self, peer: PeerId, bytes: &[u8], token: ResponseToken) {
         let Some(node) = node_of(peer) else { return };
         let response = match Request::decode(bytes) {
-            Ok(Request::Pass(pass)) => self.peers.on_pass(&self.protocol, node, &pass),
+            Ok(Request::Pass(pass)) => {
+                self.peers.on_pass(&self.protocol, &mut self.network, node, &pass)
+            }
             Ok(_) if !self.peers.admits(&self.protocol, &node) => Response::Private,
             Ok(Request::Unfit(misfit)) => {
                 self.peers.tell_refused(&node, misfit);
@@ -153,6 +163,13 @@ impl Daemon {
                     self.peers.friends.hear(report).iter().for_each(|text| say!("{text}"));
                 }
                 Response::Nothing
+            }
+            Ok(Request::Revoked(revocations)) => {
+                self.hear_revocations(revocations).unwrap_or_else(|error| warn!("{error:#}"));
+                Response::Nothing
+            }
+            Ok(Request::Finished(present)) => {
+                self.at_end.on_finished(&self.protocol, node, &present)
             }
             Ok(Request::Names(names)) => {
                 self.names.hear(&self.protocol, names);
@@ -206,12 +223,21 @@ impl Daemon {
         self.peers.answer(&self.protocol, &mut self.network, peer, token, response);
     }
 
-    pub(super) fn link(&mut self, node: NodeId) -> Result<(), DaemonError> {
+    /// Gives links to the waiting peers that may learn about the run by now.
+    pub(super) fn link_admitted(&mut self) -> Result<(), DaemonError> {
+        for node in self.peers.admit_waiting(&self.protocol) {
+            self.link(node)?;
+        }
+        Ok(())
+    }
+
+    fn link(&mut self, node: NodeId) -> Result<(), DaemonError> {
         let Some(peer) = peer_of(node) else { return Ok(()) };
         if !may_link(&self.protocol, &node) {
             return Ok(());
         }
         self.peers.links.insert(node, peer);
+        self.peers.seek_soon();
         self.feed(Input::Connected(node))?;
         self.presence.on_present(&self.protocol, &mut self.network, &self.names, node);
         self.names.meet(&node);
@@ -394,12 +420,24 @@ impl Daemon {
         let _ = reply.send(answer);
     }
 
-    /// Reads what the user has revoked, and asks the voters for it.
+    /// Reads what the creator has revoked, and asks the voters for it.
     pub(super) fn revoke(&mut self) -> anyhow::Result<()> {
         let Some(Checkpoints { directory, .. }) = &self.sync.checkpoints else { return Ok(()) };
         let revocations = crate::storage::revoked::read(directory)?;
-        self.peers.door.revoked = revocations.iter().map(|revocation| revocation.key).collect();
+        self.peers.revocations.set(&revocations);
         Ok(self.feed(Input::Revoke(revocations))?)
+    }
+
+    /// Keeps the creator's revocations that a neighbor has passed on.
+    fn hear_revocations(&mut self, heard: Vec<Revocation>) -> anyhow::Result<()> {
+        let news = self.peers.revocations.news(&self.protocol, heard);
+        if let Some(Checkpoints { directory, .. }) = &self.sync.checkpoints
+            && !news.is_empty()
+        {
+            crate::storage::revoked::add(directory, news.into_iter())?;
+            self.revoke()?;
+        }
+        Ok(())
     }
 
     /// Begins to give up this node's vote for good. The node stops afterwards.

@@ -144,7 +144,7 @@ impl Daemon {
         self.protocol.set_time_of_day(unix_s(), self.now());
         self.stated.follow(&self.protocol, &mut self.disk);
         self.peers.are_needless = self.compute.has_script_ended_training();
-        self.presence.note_end(&self.protocol, self.peers.links.keys());
+        self.at_end.follow(&self.protocol, &self.peers.links, &mut self.network);
         self.sync.name_result_if_due(&self.protocol, &self.compute.trainer);
         if self.reports.is_due() {
             self.reports.standing = Some(self.standing());
@@ -166,9 +166,8 @@ impl Daemon {
         self.sync.name_model_if_due(&self.protocol, &mut self.disk);
         self.reports.lag.follow(&self.protocol);
         self.sync.compact_if_due(&self.protocol, &mut self.disk);
-        for node in self.peers.admit_waiting(&self.protocol) {
-            self.link(node)?;
-        }
+        self.link_admitted()?;
+        self.peers.revocations.spread(&self.protocol, &self.peers.links, &mut self.network);
         self.peers.expel(&self.protocol);
         self.peers.close_refused(&mut self.network);
         self.note_instance();

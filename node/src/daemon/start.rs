@@ -14,6 +14,7 @@ use crate::daemon::compute::trainer::Trainer;
 use crate::daemon::error::DaemonError;
 use crate::daemon::fault::Faults;
 use crate::daemon::fault::links::EmulatedLinks;
+use crate::daemon::peers::at_end::AtEnd;
 use crate::daemon::peers::door::Door;
 use crate::daemon::peers::features::Features;
 use crate::daemon::peers::names::Names;
@@ -99,10 +100,11 @@ impl Daemon {
             links: EmulatedLinks::new(&emulation.links, process),
             peers: Peers::new(
                 connections.neighbors,
-                Door::new(connections.inviter, config.guest.clone()),
+                Door::new(connections.inviter, &config),
                 directory,
             ),
             presence: Attendance::new(process),
+            at_end: AtEnd::default(),
             names,
             features: Features::default(),
             throttle: Throttle::new(setup.limits, directory),

@@ -12,6 +12,7 @@ use crate::daemon::compute::Compute;
 use crate::daemon::fault::Faults;
 use crate::daemon::fault::links::EmulatedLinks;
 use crate::daemon::peers::Peers;
+use crate::daemon::peers::at_end::AtEnd;
 use crate::daemon::peers::features::Features;
 use crate::daemon::peers::names::Names;
 use crate::daemon::peers::presence::Attendance;
@@ -44,6 +45,7 @@ pub struct Daemon {
     pub(super) sync: StateSync,
     pub(super) peers: Peers,
     pub(super) presence: Attendance,
+    pub(super) at_end: AtEnd,
     pub(super) names: Names,
     pub(super) features: Features,
     pub(super) faults: Faults,

@@ -193,12 +193,6 @@ impl RunDescription {
         RunDescription { is_defended: true, ..self }
     }
 
-    /// Which nodes may join. Own rows are only for invited members, unless the user says otherwise.
-    pub(crate) fn admission(&self) -> Admission {
-        let usual = if self.shards == Shards::Own { Admission::Invited } else { Admission::Open };
-        self.admission.unwrap_or(usual)
-    }
-
     /// Whether the user has chosen [`MethodKind::Spsa`].
     pub fn is_spsa(&self) -> bool {
         self.method == Some(MethodKind::Spsa)

@@ -82,6 +82,8 @@ flags! {
         kad: bool,
         #[arg(long, hide = true, action = ArgAction::Set, help = Participation::help("nat"))]
         nat: bool,
+        #[arg(long, value_name = "BOOL", hide_possible_values = true, help = Participation::help("upnp"))]
+        upnp: Option<bool>,
         #[arg(long, hide = true, help = Participation::help("neighbors"))]
         neighbors: usize,
         #[arg(long, help = Participation::help("gradient"))]

@@ -7,6 +7,7 @@ use anyhow::{Context, Result, bail};
 use rumormill::base::time::Time;
 use rumormill::consensus::roster::FOUNDERS_MAX;
 use rumormill::data::listed;
+use rumormill::data::shard::Shards;
 use rumormill::run::manifest::{Admission, Manifest};
 use rumormill_supervisor::Found;
 use rumormill_topology::rate::RateScheme;
@@ -20,9 +21,9 @@ use crate::description::graph::{self, Graph};
 use crate::description::{Faults, RunDescription};
 use crate::driver::{Command, Preparation, Remote, ScriptCommand};
 use crate::launch::earlier_model::with_earlier_model;
+use crate::member::invitation;
 use crate::script::Session;
 use crate::storage::checkpoint::write_base;
-use crate::storage::file::write_atomically;
 use crate::storage::identity::Identity;
 
 /// Write run.toml, the commented file that every node of the run needs.
@@ -32,11 +33,11 @@ pub(crate) struct InitArgs {
     #[arg(long, default_value = "run.toml", value_name = "FILE")]
     pub out: PathBuf,
     /// Number of founders, 1 to 128. The run starts when this many nodes are present, and they vote [default: 3; with
-    /// --admission invited 1; with --summary, one more than these; with --topology, its nodes]
+    /// --admission invited or --shards own 1; with --summary, one more than these; with --topology, its nodes]
     #[arg(long)]
     pub members: Option<u16>,
-    /// Nodes that may join later: open (all nodes, but only members with a ticket get a vote), invited (only nodes with
-    /// a ticket of `rumormill invite`), closed (none; the file names the founders) [default: open; invited with --shards own]
+    /// Nodes that may join: invited (those with the run file or a ticket of `rumormill invite`), open (all nodes, but the others
+    /// get no vote, and join only after the start), closed (none; the file names the founders) [default: invited]
     #[arg(long, value_parser = admission)]
     pub admission: Option<Admission>,
     /// With --shards own: what `rumormill look FILE --summary` has printed at another founder; may be given several times
@@ -68,10 +69,12 @@ pub(crate) fn admission(name: &str) -> Result<Admission, String> {
     match name {
         "open" => Ok(Admission::Open),
         "invited" => Ok(Admission::Invited),
-        "closed" => Err("closed needs the founders' node ids: write the file with open, then set \
+        "closed" => {
+            Err("closed needs the founders' node ids: write the file without this flag, then set \
                          admission = \"closed\" and founders = { members = [\"NODE ID\", …] } in \
                          it; `rumormill id` prints a node id"
-            .into()),
+                .into())
+        }
         _ => Err("expected open, invited or closed".into()),
     }
 }
@@ -128,12 +131,14 @@ impl InitArgs {
     }
 
     fn members(&self, run: &RunDescription) -> u16 {
+        let starts_alone = match self.admission {
+            Some(admission) => admission == Admission::Invited,
+            None => run.shards == Shards::Own,
+        };
         match (&run.graph, self.members) {
             (Some(graph), _) => graph.topology.node_count() as u16,
             (None, Some(members)) => members,
-            _ if run.admission() == Admission::Invited || !self.summary.is_empty() => {
-                1 + self.summary.len() as u16
-            }
+            _ if starts_alone || !self.summary.is_empty() => 1 + self.summary.len() as u16,
             _ => 3,
         }
     }
@@ -174,17 +179,16 @@ pub(crate) fn create(args: &InitArgs, key: &Identity) -> Result<RunFile> {
     {
         say!("warning: {problem}");
     }
-    let mut file = RunFile {
-        node: NodeSettings { inputs: run.inputs.with_whole_paths(), ..NodeSettings::default() },
-        run: Manifest { code: args.code.clone(), ..prepared.manifest },
-        faults: None,
-    };
+    let mut file = RunFile::new(
+        Manifest { code: args.code.clone(), ..prepared.manifest },
+        NodeSettings { inputs: run.inputs.with_whole_paths(), ..NodeSettings::default() },
+    );
     file.run.check()?;
     if file.run.continues.is_some() {
         let path = args.out.with_extension("base.safetensors");
         file.node = file.node.with_base(&write_base(&path, &file.run, &prepared.task.base)?);
     }
-    write_atomically(&args.out, &file.render()?)?;
+    invitation::write_run_file(&args.out, &file, key)?;
     crate::storage::run_key::write(&args.out, key)?;
     Ok(file)
 }
@@ -224,28 +228,20 @@ pub(crate) fn init(args: &InitArgs) -> Result<u8> {
         );
     }
     let out = args.out.display();
-    match (file.run.admission, &file.run.graph) {
-        (Admission::Invited, Some(graph)) => say!(
-            "start your node with `rumormill node --run {out} --as NAME`; the others add their --as NAME to the line that \
-             `rumormill invite --run {out}` prints then. The names are {}",
-            listed(graph.names.iter().cloned())
-        ),
-        (_, Some(graph)) => say!(
+    match &file.run.graph {
+        Some(graph) => say!(
             "copy {out} to the other hosts, and start `rumormill node --run {out} --as NAME` once for each of {}; one of these \
              nodes must run here, beside the key",
             listed(graph.names.iter().cloned())
         ),
-        (Admission::Invited, None) => say!(
-            "start your node with `rumormill node --run {0}`; others join with the line that `rumormill invite --run {0}` \
-             prints then",
-            args.out.display()
-        ),
-        _ => say!(
-            "start {} with `rumormill node --run {} --data-dir DIR`; other nodes may join, but have \
-             no vote without a ticket",
-            if members == 1 { "your node".into() } else { format!("{members} nodes") },
-            args.out.display()
+        None if members == 1 => say!("start your node with `rumormill node --run {out}`"),
+        None => say!(
+            "start {members} nodes with `rumormill node --run {out} --data-dir DIR`; one of them must run here, beside the key"
         ),
     }
+    let others = if file.run.is_private() { "learn nothing" } else { "may join, but get no vote" };
+    say!(
+        "{out} admits whoever has it, and so does a ticket of `rumormill invite --run {out}`; other nodes {others}"
+    );
     Ok(0)
 }

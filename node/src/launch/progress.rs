@@ -97,7 +97,7 @@ pub(crate) async fn watch(handle: Handle, has_run_key: bool, is_open: bool, stay
         last_line = Some((kind, age));
         match (gathering, waits_for) {
             (Some((present, needed)), _) if has_run_key => tracing::info!(
-                "the run starts when {needed} nodes are present; now there are {present}"
+                "the run starts when {needed} nodes are present that have its file or a ticket; now there are {present}"
             ),
             (Some((present, needed)), _) => tracing::info!(
                 "waiting for the node that has run.key to start the run: {present} of {needed} \
@@ -123,7 +123,7 @@ pub(crate) async fn watch(handle: Handle, has_run_key: bool, is_open: bool, stay
 fn no_peer_warning(progress: &ProgressUpdate, other_runs: usize, is_open: bool) -> String {
     let mut text = String::from("no peer was found yet. ");
     if other_runs > 0 {
-        text += "There are nodes of other runs here: every machine needs the same run.toml, or `rumormill join`. ";
+        text += "There are nodes of other runs here: every machine needs the same run.toml, or a ticket. ";
     }
     match progress.addresses.first() {
         _ if has_public_relays(&progress.addresses) => {
@@ -136,15 +136,13 @@ fn no_peer_warning(progress: &ProgressUpdate, other_runs: usize, is_open: bool) 
             );
         }
         Some(address) => {
-            text += &match is_open {
-                true => format!(
-                    "mDNS does not reach every network, so give a node of this run --peer {address}, or on a new machine run: rumormill \
-                     join {address} "
-                ),
-                false => format!(
-                    "Others need a ticket, which `rumormill invite` prints. It leads to {address} "
-                ),
+            let join = match is_open {
+                true => format!("run `rumormill join {address}`"),
+                false => "use the ticket that `rumormill invite` prints".into(),
             };
+            text += &format!(
+                "mDNS does not reach every network, so on a new machine {join}, or give a node that has run.toml --peer {address} "
+            );
             text += match reach(address) {
                 Reach::Private => {
                     "(this address works only in this network; `rumormill share` prints a line for other networks). "

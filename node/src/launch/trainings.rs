@@ -248,7 +248,8 @@ impl Member {
 fn creator(plan: &Launch, options: &Options) -> Option<Destination> {
     let ticket = plan.ticket.clone().or_else(|| saved_ticket(&plan.directory).ok()?);
     let addresses = ticket.as_ref().map_or(&options.peer, |own| &own.addresses).clone();
-    (!addresses.is_empty()).then_some(Destination { ticket, addresses })
+    let directory = Some(plan.directory.clone());
+    (!addresses.is_empty()).then_some(Destination { ticket, addresses, directory })
 }
 
 /// Tells the creator if its next run begins without some members.

@@ -176,12 +176,13 @@ impl std::fmt::Debug for Run {
 }
 
 fn plan_of(manifest: Manifest) -> Launch {
-    let file = RunFile { run: manifest, node: NodeSettings::default(), faults: None };
+    let file = RunFile::new(manifest, NodeSettings::default());
     Launch::in_directory(file, PathBuf::new())
 }
 
 async fn fetch(ticket: TicketLine) -> anyhow::Result<Launch> {
-    let destination = Destination { addresses: ticket.addresses.clone(), ticket: Some(ticket) };
+    let addresses = ticket.addresses.clone();
+    let destination = Destination::new(Some(ticket), addresses);
     let mut visit = destination.visit()?;
     let Response::Manifest(manifest) = visit.ask(&Request::Manifest).await? else {
         return Err(of_a_command().into());

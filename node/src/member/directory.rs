@@ -2,7 +2,7 @@
 
 use std::path::{Path, PathBuf};
 
-use anyhow::{Context, Result, bail};
+use anyhow::{Context, Result, bail, ensure};
 use libp2p::{Multiaddr, PeerId};
 use rumormill::base::id::{Height, NodeId, RunId};
 use rumormill::base::keys::Scheme;
@@ -17,6 +17,7 @@ use rumormill::run::manifest::{Admission, Founders, Manifest};
 use crate::config::run_file::RunFile;
 use crate::config::ticket::TicketLine;
 use crate::daemon::sync::download;
+use crate::member::invitation;
 use crate::net::Starts;
 use crate::storage::checkpoint::{self, CheckpointDelta};
 use crate::storage::file::{oldest, write_atomically, write_secret};
@@ -69,7 +70,7 @@ pub(crate) fn keep_base(
         None => {
             let named = file.node.inputs.base.as_ref().context(
                 "this run continues another one, but its base model is not here; join with `rumormill join \
-                 ADDRESS`, or name the file in node.base",
+                 TICKET`, or name the file in node.base",
             )?;
             let model = std::fs::read(named).with_context(|| format!("node.base: {named}"))?;
             write_atomically(&kept, model)?;
@@ -166,9 +167,7 @@ pub(crate) fn saved_ticket(directory: &Path) -> Result<Option<TicketLine>> {
 /// Refuses a ticket whose signature is not of this run. It covers the whole identity, of which the ticket's text has only the beginning.
 pub(crate) fn check_ticket(ticket: Option<&TicketLine>, manifest: &Manifest) -> Result<()> {
     let Some(guest) = ticket.and_then(|ticket| Some(ticket.secret?.guest())) else { return Ok(()) };
-    let is_valid =
-        |key: NodeId| guest.ticket.is_valid(&manifest.ticket_id(), Scheme::Ed25519, &key);
-    if !manifest.key.is_some_and(is_valid) {
+    if !is_of_run(&guest, manifest) {
         bail!(
             "this ticket is for another run, not '{}'; ask the run's creator for a new one",
             manifest.name
@@ -178,35 +177,58 @@ pub(crate) fn check_ticket(ticket: Option<&TicketLine>, manifest: &Manifest) -> 
 }
 
 /// The ticket with which this node joins: the given one, or the one that was saved earlier. Also returns who has invited.
+///
+/// Without one, it is the invitation of the run file, which names no inviter.
 pub(crate) fn guest(
     ticket: Option<&TicketLine>,
     directory: &Path,
-    manifest: &Manifest,
-) -> Result<Option<(Guest, PeerId)>> {
-    let path = directory.join("ticket");
+    file: &RunFile,
+) -> Result<(Option<Guest>, Option<PeerId>)> {
     let saved = if ticket.is_none() { saved_ticket(directory)? } else { None };
-    let Some(ticket) = ticket.or(saved.as_ref()) else { return Ok(None) };
-    let Some(guest) = ticket.secret.map(|secret| secret.guest()) else { return Ok(None) };
-    check_ticket(Some(ticket), manifest)?;
-    write_secret(&path, &(ticket.to_text() + "\n"))?;
-    Ok(Some((guest, ticket.inviter)))
+    if let Some(ticket) = ticket.or(saved.as_ref())
+        && let Some(secret) = ticket.secret
+    {
+        check_ticket(Some(ticket), &file.run)?;
+        write_secret(&directory.join("ticket"), &(ticket.to_text() + "\n"))?;
+        return Ok((Some(secret.guest()), Some(ticket.inviter)));
+    }
+    if let Some(invitation) = &file.invitation {
+        ensure!(
+            is_of_run(&invitation.guest(), &file.run),
+            "the invitation in the run file is for another run; copy the file from the run's creator again"
+        );
+        invitation::keep(directory, invitation)?;
+    }
+    Ok((invitation::kept(directory)?.map(|invitation| invitation.guest()), None))
 }
 
-/// Fails early if the run does not admit this node.
+fn is_of_run(guest: &Guest, run: &Manifest) -> bool {
+    run.key.is_some_and(|key| guest.ticket.is_valid(&run.ticket_id(), Scheme::Ed25519, &key))
+}
+
+/// Fails early if the run does not admit this node. One that `is_invited` has a ticket or the run's key.
 pub(crate) fn check_admission(
     manifest: &Manifest,
     identity: &Identity,
-    has_key: bool,
+    is_invited: bool,
 ) -> Result<()> {
     let is_founder = match &manifest.founders {
         Founders::Members(members) => members.contains(&identity.node_id()),
         Founders::Minimum(_) => false,
     };
+    let is_stranger =
+        !is_invited && !is_founder && !manifest.earlier_members.contains(&identity.node_id());
     match manifest.admission {
-        Admission::Invited if !is_founder && !has_key => bail!(
-            "this run is for invited members: ask the run's creator for a ticket, and use \
-             `rumormill join TICKET`"
+        Admission::Invited if is_stranger => bail!(
+            "this run is for invited members: ask the run's creator for its run.toml, or for a ticket \
+             and use `rumormill join TICKET`"
         ),
+        Admission::Open if is_stranger => {
+            tracing::info!(
+                "this node has no ticket, so it gets no vote, and joins only a run that has started"
+            );
+            Ok(())
+        }
         Admission::Closed if !is_founder => bail!(
             "this run is closed, and its run.toml does not name this node; its creator must \
              include {}",

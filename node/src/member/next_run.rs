@@ -5,16 +5,18 @@ use std::path::Path;
 use anyhow::{Context, Result};
 use rumormill::base::id::NodeId;
 use rumormill::base::keys::Keys;
+use rumormill::consensus::ticket::Revocation;
 use rumormill::model::objective::ModelSpec;
 use rumormill::run::continuation::Continuation;
 use rumormill::run::failure::Baseline;
-use rumormill::run::manifest::{Admission, Founders, Manifest, early_s};
+use rumormill::run::manifest::{Admission, Founders, MOMENTA_VERSION, Manifest, early_s};
 use rumormill::sparse::settings::{ENDLESS_STEPS, Sparse};
 
 use crate::config::node_settings::NodeSettings;
 use crate::config::run_file::RunFile;
 use crate::console::span;
 use crate::daemon::peers::names;
+use crate::member::invitation;
 use crate::member::replay::Replayed;
 use crate::storage::checkpoint::write_base;
 use crate::storage::file::{NEXT, write_atomically};
@@ -26,6 +28,8 @@ pub(crate) struct Sequel<'a> {
     pub(crate) key: NodeId,
     /// The old run's key, if it is here.
     pub(crate) signer: Option<&'a Keys>,
+    /// What the old run's creator has revoked. A stuck run has not decided that.
+    pub(crate) revoked: &'a [Revocation],
     /// The number of founders.
     pub(crate) members: u16,
     /// The steps per member that the user has asked for. The run takes all of them, so it has no validation rows and no time limit.
@@ -73,10 +77,12 @@ impl Sequel<'_> {
             // Hosts of the graph may be the ones that are gone.
             graph: None,
             earlier_trainings: 0,
-            // The members that the manifest names may be the ones that are gone.
+            earlier_members: invited_members(old, self.revoked),
+            // The members that a closed run names may be the ones that are gone. Up to 0.8.0, a run
+            // was open without anybody having chosen that.
             admission: match run.admission {
-                Admission::Closed => Admission::Invited,
-                admission => admission,
+                Admission::Open if run.version > MOMENTA_VERSION => Admission::Open,
+                _ => Admission::Invited,
             },
             black_box: run.black_box.clone().map(|settings| settings.continued_from(state)),
             step_24: step.min(u32::MAX.into()) as u32,
@@ -92,12 +98,31 @@ impl Sequel<'_> {
     }
 }
 
+/// The members of a run that were invited to it, and have not been removed.
+fn invited_members(old: &Replayed, revoked: &[Revocation]) -> Vec<NodeId> {
+    let state = old.protocol.state();
+    let mut members = Vec::new();
+    for (origin, id) in state.roster().ids() {
+        let was_invited =
+            state.voters().is_candidate(origin) || old.file.run.earlier_members.contains(id);
+        let is_removed =
+            state.voters().is_revoked(id) || revoked.iter().any(|revocation| revocation.key == *id);
+        if was_invited && !is_removed {
+            members.push(*id);
+        }
+    }
+    members
+}
+
 /// Says in which rules and limits a run differs from the `old` one that it continues.
 pub(crate) fn tell_changes(old: &Manifest, new: &Manifest) {
     if old.graph.is_some() {
         say!(
             "the new run has no graph, so its nodes connect to any that they find; `init --from MODEL --topology FILE` makes one with a graph"
         );
+    }
+    if old.admission == Admission::Open && new.admission != Admission::Open {
+        say!("the new run is by invitation: members that joined without a ticket need one now");
     }
     if old.version < new.version {
         say!(
@@ -136,8 +161,9 @@ pub(crate) fn follow(
     crate::system::create_private_folder(&folder).with_context(|| folder.display().to_string())?;
     Identity::load(&directory.join(FILE_NAME))?.save(&folder)?;
     // With these, the members find each other in the new run.
-    let of_the_key =
-        ["ticket", "tickets", "revoked"].into_iter().filter(|_| next.tickets_of.is_some());
+    let of_the_key = ["ticket", invitation::FILE_NAME, "tickets", "revoked"]
+        .into_iter()
+        .filter(|_| next.tickets_of.is_some());
     for name in ["port", "peers", "relays", names::FILE_NAME].into_iter().chain(of_the_key) {
         if directory.join(name).exists() {
             std::fs::copy(directory.join(name), folder.join(name))
@@ -147,7 +173,7 @@ pub(crate) fn follow(
     let base = folder.join("base.safetensors");
     write_base(&base)?;
     let node = settings.with_base(&base);
-    let file = RunFile { run: next.clone(), node, faults: None };
+    let file = RunFile::new(next.clone(), node);
     // This file comes last: with it the folder counts as a run.
     write_atomically(&folder.join("run.toml"), &file.render()?)
 }

@@ -149,6 +149,11 @@ impl Settings {
         })
     }
 
+    /// Whether the node asks its router for a port. Unasked, it does so only if strangers get nothing there.
+    pub(crate) fn maps_port(&self, is_private: bool) -> bool {
+        self.part.upnp.unwrap_or(self.part.nat && is_private)
+    }
+
     /// The network's settings. A `run` that is not made yet tells nobody about itself.
     pub(crate) fn network_config(
         &self,
@@ -187,6 +192,7 @@ impl Settings {
             mdns: part.mdns && !discovery.only_peers,
             kad: run.and_then(|run| self.kad_name(run)),
             nat: part.nat && !is_loopback_only,
+            upnp: self.maps_port(run.is_some_and(Manifest::is_private)),
             dns: true,
             up_limit_bytes_per_s: run.and_then(|run| Limits::new(part, run).sent_per_s),
             announce: discovery.announce.clone(),
@@ -239,4 +245,27 @@ fn with_port(mut listen: Vec<Multiaddr>, directory: &Path) -> Result<Vec<Multiad
         *address = address.iter().map(with).collect();
     }
     Ok(listen)
+}
+
+#[cfg(test)]
+mod tests {
+    use rumormill::run::manifest::Admission;
+
+    use super::*;
+
+    #[test]
+    fn only_a_run_by_invitation_maps_a_port_unasked() {
+        let directory = tempfile::tempdir().unwrap();
+        let maps = |admission, upnp, nat| {
+            let part = Participation { upnp, nat, ..Participation::default() };
+            let settings = Settings { part, ..Settings::default() };
+            let run = Manifest { admission, ..Manifest::template() };
+            settings.network_config(Some(&run), &[], directory.path()).unwrap().upnp
+        };
+        assert!(!maps(Admission::Open, None, true));
+        assert!(maps(Admission::Open, Some(true), true));
+        assert!(maps(Admission::Invited, None, true));
+        assert!(!maps(Admission::Invited, Some(false), true));
+        assert!(!maps(Admission::Invited, None, false));
+    }
 }

@@ -9,9 +9,8 @@ use libp2p::kad::store::MemoryStore;
 use libp2p::request_response::{self, ProtocolSupport};
 use libp2p::swarm::NetworkBehaviour;
 use libp2p::swarm::behaviour::toggle::Toggle;
-use libp2p::{PeerId, StreamProtocol, autonat, dcutr, identify, kad, mdns, ping, relay, upnp};
+use libp2p::{PeerId, StreamProtocol, autonat, dcutr, identify, kad, mdns, ping, relay};
 
-use super::address::{Reach, reach};
 use super::config::NetworkConfig;
 use super::error::NetworkError;
 use super::fetch::{self, RawCodec};
@@ -46,7 +45,6 @@ pub(super) struct Behaviour {
     relay_client: Toggle<relay::client::Behaviour>,
     pub(super) relay: Toggle<relay::Behaviour>,
     pub(super) dcutr: Toggle<dcutr::Behaviour>,
-    upnp: Toggle<upnp::tokio::Behaviour>,
     autonat_client: Gated<Toggle<autonat::v2::client::Behaviour>>,
     autonat_server: Toggle<autonat::v2::server::Behaviour>,
 }
@@ -118,9 +116,6 @@ impl Behaviour {
         };
         let kad = config.kad.as_ref().map(|run| kademlia(local, run));
         let nat = relay_client.is_some();
-        // A search for the router would only be noise from a node that no other machine can dial.
-        let can_map_port =
-            nat && config.listen.iter().any(|address| reach(address) != Reach::Loopback);
         Ok(Self {
             limits: connection_limits(config.max_peers, config.max_pending),
             allow: Toggle::from(config.allow.as_ref().map(|peers| {
@@ -147,7 +142,6 @@ impl Behaviour {
                 })
                 .into(),
             dcutr: nat.then(|| dcutr::Behaviour::new(local)).into(),
-            upnp: can_map_port.then(upnp::tokio::Behaviour::default).into(),
             autonat_client: Gated::unless_borrowed(
                 nat.then(autonat::v2::client::Behaviour::default).into(),
                 gate,

@@ -34,7 +34,7 @@
 //! ```
 //!
 //! Frames travel by the protocol in `exchange`, and requests by `fetch`. `redial` decides when to dial again, and
-//! `relays` whether others reach this node through a relay. `public` borrows relays of IPFS. `transport` holds the layers below. This module does not interpret the bytes. If a peer sends valid frames with
+//! `relays` whether others reach this node through a relay. `public` borrows relays of IPFS, and `router` has a port forwarded. `transport` holds the layers below. This module does not interpret the bytes. If a peer sends valid frames with
 //! wrong contents, the caller must [`Network::ban`] it.
 //!
 //! Every peer that connects, speaks the exchange protocol and is not refused becomes `Connected`, even if Kademlia dialed it or it connected by
@@ -57,6 +57,7 @@ mod public;
 mod redial;
 mod relay_server;
 mod relays;
+mod router;
 mod throttle;
 mod transport;
 mod vpn;

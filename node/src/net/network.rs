@@ -31,6 +31,7 @@ use super::gate::Gate;
 use super::public::Public;
 use super::redial::{AddressSource, DialTarget, Redial};
 use super::relays::Relays;
+use super::router::{Forwarding, PortMappings};
 use super::transport::{self, ByteCounts};
 
 mod events;
@@ -64,6 +65,8 @@ pub struct Network {
     relays: Relays,
     /// The public network, if this node borrows its relays.
     public: Option<Public>,
+    /// The ports that the router forwards, if this node asks for that.
+    router: Option<PortMappings>,
     gate: Gate,
     /// No dial begins before this time.
     ready: Instant,
@@ -105,6 +108,16 @@ const DIALS_AT_ONCE: NonZeroU8 = NonZeroU8::new(32).expect("it is not 0");
 /// Time in which a new node learns its addresses. Only then do its dials come from the listening port, as a hole needs it.
 const LISTENING_TIME: Duration = Duration::from_millis(200);
 
+/// Begins the search for a router, if the node is to have ports there.
+fn start_router(config: &NetworkConfig) -> Option<PortMappings> {
+    // A search would only be noise from a node that no other machine can dial.
+    if !config.upnp || config.listen.iter().all(|address| reach(address) == Reach::Loopback) {
+        return None;
+    }
+    let started = PortMappings::start(Default::default());
+    started.inspect_err(|error| tracing::debug!(%error, "no search for a router")).ok()
+}
+
 impl Network {
     /// Builds the swarm and starts to listen. Call it inside a tokio runtime.
     ///
@@ -143,6 +156,7 @@ impl Network {
             relays: Relays::default(),
             ready: Instant::now() + LISTENING_TIME * u32::from(public.is_some()),
             public,
+            router: start_router(&config),
             gate,
             is_relay: false,
             may_relay: true,
@@ -185,8 +199,15 @@ impl Network {
                     None => std::future::pending().await,
                 }
             };
+            let forwarding = async {
+                match &mut self.router {
+                    Some(router) => router.next_change().await,
+                    None => std::future::pending().await,
+                }
+            };
             tokio::select! {
                 (peer, far) = found => self.on_found(peer, far),
+                change = forwarding => self.on_forwarding(change),
                 event = self.swarm.select_next_some() => self.on_swarm_event(event),
                 () = timer => self.on_timer(Instant::now()),
             }
@@ -411,6 +432,24 @@ impl Network {
     #[cfg(test)]
     pub(super) fn connection_count(&self) -> u32 {
         self.swarm.network_info().connection_counters().num_established()
+    }
+
+    fn on_forwarding(&mut self, change: Forwarding) {
+        match change {
+            Forwarding::Begins(address) => {
+                tracing::info!("the router forwards {address} to this node while it runs");
+                self.swarm.add_external_address(address);
+                self.relay_advertised();
+            }
+            Forwarding::Ends(address) => self.swarm.remove_external_address(&address),
+        }
+    }
+
+    /// Tells the router's thread where the node listens now.
+    fn update_router(&self) {
+        if let Some(router) = &self.router {
+            router.set_listening(self.listen_addrs());
+        }
     }
 
     fn next_due(&self) -> Option<Instant> {

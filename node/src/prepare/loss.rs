@@ -6,7 +6,7 @@ use anyhow::{Context, Result};
 use rumormill::data::shard::Shards;
 use rumormill::model::objective::{ModelSpec, Objective};
 use rumormill::model::params::State;
-use rumormill::run::manifest::{Admission, Manifest, MethodKind};
+use rumormill::run::manifest::{Manifest, MethodKind};
 
 use crate::config::run_file::RunFile;
 use crate::description::RunDescription;
@@ -32,7 +32,6 @@ impl RunDescription {
     pub fn of_loss(objective: Arc<LossObjective>, rounds: u64) -> RunDescription {
         RunDescription {
             method: Some(MethodKind::Spsa),
-            admission: Some(Admission::Invited),
             rounds: Some(rounds),
             loss: Some(objective),
             ..RunDescription::default()

@@ -15,7 +15,7 @@ use rumormill::model::objective::{ModelSpec, Objective, Split};
 use rumormill::model::params::State;
 use rumormill::run::continuation::Continuation;
 use rumormill::run::manifest::{
-    DataMode, Founders, LocalSteps, Manifest, MethodKind, SLOTS_MAX, Subspace, early_s,
+    Admission, DataMode, Founders, LocalSteps, Manifest, MethodKind, SLOTS_MAX, Subspace, early_s,
     usual_rounds_per_height,
 };
 use rumormill::spsa::size;
@@ -64,7 +64,7 @@ impl RunDescription {
         }
         run.manifest.key = Some(key);
         run.manifest.early_s = early_s(members);
-        run.manifest.admission = self.admission();
+        run.manifest.admission = self.admission.unwrap_or(Admission::Invited);
         run.manifest.graph = self.graph.as_ref().map(|graph| graph.for_hosts(self.is_spsa()));
         run.manifest.check()?;
         Ok(run)

@@ -27,15 +27,12 @@ pub(crate) fn write_atomically(path: &Path, bytes: impl AsRef<[u8]>) -> Result<(
     write_atomically_with(path, |file| Ok(file.write_all(bytes.as_ref())?))
 }
 
-/// Writes a file that only its owner can read.
+/// Writes a whole file that only its owner can read, or nothing.
 pub(crate) fn write_secret(path: &Path, text: &str) -> Result<()> {
     if std::fs::read_to_string(path).is_ok_and(|known| known == text) {
         return Ok(());
     }
-    // A new file gets the right permissions.
-    let _ = std::fs::remove_file(path);
-    let written = private_file(path).and_then(|mut file| file.write_all(text.as_bytes()));
-    written.with_context(|| format!("cannot write {}", path.display()))
+    write_through_part(path, private_file, |file| Ok(file.write_all(text.as_bytes())?))
 }
 
 /// Closes a folder of this program to other users. An older program, or the user, may have made it.
@@ -72,10 +69,19 @@ pub(crate) fn write_atomically_with(
     path: &Path,
     write: impl FnOnce(&mut BufWriter<File>) -> Result<()>,
 ) -> Result<()> {
+    write_through_part(path, |part| File::create(part), write)
+}
+
+/// Writes a file under another name, which `create` opens, and renames it when it is whole.
+fn write_through_part(
+    path: &Path,
+    create: impl FnOnce(&Path) -> std::io::Result<File>,
+    write: impl FnOnce(&mut BufWriter<File>) -> Result<()>,
+) -> Result<()> {
     let name = path.file_name().context("the output has no file name")?.to_string_lossy();
     let part = folder_of(path).join(format!(".{name}.{}.part", std::process::id()));
     let written = || -> Result<()> {
-        let mut file = BufWriter::new(File::create(&part)?);
+        let mut file = BufWriter::new(create(&part)?);
         write(&mut file)?;
         let file = file.into_inner().map_err(|error| error.into_error())?;
         file.sync_all()?;

@@ -57,12 +57,12 @@ pub fn write(run: &Path, key: &Identity) -> Result<()> {
     Ok(())
 }
 
-/// Anybody with the key can invite and remove members, so `git add -A` must not publish it.
-fn keep_out_of_git(key: &Path) {
-    if let Err(error) = crate::system::git::ignore(key) {
+/// Keeps `git add -A` from publishing a run's key, or the invitation in its file.
+pub(crate) fn keep_out_of_git(secret: &Path) {
+    if let Err(error) = crate::system::git::ignore(secret) {
         tracing::warn!(
             "git does not ignore {}, so take care not to commit it: {error:#}",
-            key.display()
+            secret.display()
         );
     }
 }

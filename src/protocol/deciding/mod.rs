@@ -40,7 +40,7 @@ use crate::consensus::blob::BlobId;
 use crate::consensus::block::{Control, ControlKey, Proposal, ProposalDigest};
 use crate::consensus::genesis::Gathering;
 use crate::consensus::ledger::Ledger;
-use crate::consensus::simplex::{Broadcast, Decision};
+use crate::consensus::simplex::Decision;
 use crate::run::manifest::Founders;
 use blobs::BlobStore;
 use heights::{HeightState, Heights};
@@ -247,11 +247,8 @@ impl Deciding {
     pub fn hears(&self, id: &NodeId) -> bool {
         let Some(origin) = self.origin(id) else { return false };
         let works = |height| self.ledger(height).is_some_and(|ledger| ledger.len_of(origin) > 0);
-        let is_its_ballot =
-            |said: &Broadcast| matches!(said, Broadcast::Ballot(voter, _) if *voter == origin);
         let decision = self.decision(self.certified());
-        self.chain.open().any(works)
-            || decision.is_some_and(|decision| decision.said().iter().any(is_its_ballot))
+        self.chain.open().any(works) || decision.is_some_and(|decision| decision.has_spoken(origin))
     }
 
     /// Why the run does not go on, in words. `closed` is the number of rounds that are closed here.
@@ -259,11 +256,8 @@ impl Deciding {
         let height = self.certified();
         let Some(decision) = self.decision(height) else { return format!("height {height}") };
         format!(
-            "an agreement on height {height} (view {}: {} of {} voters were heard, {} are needed; rounds closed here: {closed})",
+            "an agreement on height {height} (view {}; rounds closed here: {closed})",
             decision.view(),
-            decision.heard(),
-            decision.voters().len(),
-            decision.quorum(),
         )
     }
 }

@@ -6,7 +6,6 @@ use super::heights::Heights;
 use crate::base::id::{Height, NodeId};
 use crate::consensus::block::{Control, ControlKey};
 use crate::consensus::ticket::Revocation;
-use crate::run::manifest::Admission;
 
 /// What this node itself has asked for.
 #[derive(Debug, Default)]
@@ -84,12 +83,12 @@ impl Requests {
         if is_member || !may_ask || self.join_asked.is_some_and(|asked| asked >= height) {
             return;
         }
-        // An open run takes a node with a spent ticket as a stranger.
+        // A node that needs no ticket joins without a spent one, and gets no vote.
         let guest = run.config.guest.as_ref().filter(|guest| {
             let used = chain.state().voters().tickets().get(&guest.ticket.key);
             let terms = guest.ticket.terms;
             let clock = run.config.unix_s.max(chain.state().voters().clock());
-            rules.manifest.admission != Admission::Open
+            !rules.manifest.needs_no_ticket_of(&run.me)
                 || (used < Some(&terms.uses) && !terms.has_expired(clock))
         });
         let invitation = guest.map(|guest| guest.invite(&rules.ticket_id, &run.me));

@@ -11,9 +11,9 @@ use super::heights::HeightState;
 use crate::base::id::{Height, Origin};
 use crate::base::time::Time;
 use crate::consensus::block::{ModelDigest, Proposal, ProposalDigest};
-use crate::consensus::simplex::{Duty, Question, View, VoteKind};
+use crate::consensus::simplex::{Decision, Duty, Question, View, VoteKind};
 
-/// The time for a view doubles with each view, up to this number of times. Then a view may take most of a day.
+/// The time for a view doubles up to this number of times. Then a view may take most of a day.
 const VIEW_GROWTH_MAX: u32 = 16;
 
 /// What this node's votes depend on besides the decision.
@@ -187,20 +187,42 @@ impl<'a> Voter<'a> {
         digest
     }
 
-    /// How long a view may take: twice as long as the one before. A vote and its answers need two round trips.
-    fn view_patience(&self, view: View) -> Time {
+    /// How long the present view may take. A vote and its answers need two round trips.
+    fn view_patience(&self, decision: &Decision<Arc<Proposal>>) -> Time {
         let Situation { round_trip_s, skew_s, .. } = self.situation;
         let usual = Time::from_secs_f64(4.0 * self.view_time.mean_s.max(round_trip_s) + skew_s);
         // With hundreds of voters, a ballot passes more nodes before a quorum has heard it.
         let hops = (self.state.voters().voting().len() / 128).max(2).ilog2();
         let first = Time(self.run.config.patience.0 / 2 * u64::from(hops)).max(usual);
-        Time(first.0.saturating_mul(1 << (view - 1).min(VIEW_GROWTH_MAX)))
+        Time(first.0.saturating_mul(1 << doublings(decision).min(VIEW_GROWTH_MAX)))
     }
 
     /// When this node gives up the present view.
     fn skip_due(&self, height: &HeightState) -> Option<Time> {
-        let (view, since) = height.agreement.view_began(height.complete_at)?;
-        height.agreement.decision()?.may_skip(self.me).then(|| since + self.view_patience(view))
+        let (_, since) = height.agreement.view_began(height.complete_at)?;
+        let decision = height.agreement.decision()?;
+        if !decision.may_skip(self.me) {
+            return None;
+        }
+        if self.is_leader_absent(decision, height) {
+            return Some(since);
+        }
+        Some(since + self.view_patience(decision))
+    }
+
+    /// Whether the leader has neither spoken in the decision nor ended its records, although a
+    /// quorum has had the time to skip a view.
+    ///
+    /// A wrong suspicion costs a view, and never changes what is decided. It ends once every voter
+    /// has had a turn, so that a decision is made on any slow network.
+    fn is_leader_absent(&self, decision: &Decision<Arc<Proposal>>, height: &HeightState) -> bool {
+        let leader = decision.leader(decision.view());
+        let has_ended_records = height.ledger.segment(leader).is_some_and(|own| own.closed);
+        decision.follows_a_skip()
+            && decision.view() as usize <= decision.voters().len()
+            && leader != self.me
+            && !has_ended_records
+            && !decision.has_spoken(leader)
     }
 
     /// When this node carries a value on as the leader. It waits first, because the last view may still decide.
@@ -210,5 +232,38 @@ impl<'a> Voter<'a> {
         let carries = matches!(decision.duty(self.me), Some(Duty::Carry(_)));
         (carries && decision.leader(view) == self.me)
             .then(|| since + Time(self.run.config.patience.0 / 2))
+    }
+}
+
+/// How often the time for a view has doubled in this decision.
+///
+/// It doubles after the first view, and after each one whose leader has spoken, because that leader
+/// may have lacked time. More time would not have helped a silent one. It also doubles whenever all
+/// voters have had a turn.
+fn doublings<V>(decision: &Decision<V>) -> u32 {
+    let ended = decision.view() - 1;
+    let was_led = |view: &View| *view == 1 || decision.has_spoken_in(*view, decision.leader(*view));
+    (1..=ended).filter(was_led).count() as u32 + ended / decision.voters().len() as u32
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::base::keys::Signature;
+    use crate::consensus::simplex::{Ballot, VoteSignature};
+
+    #[test]
+    fn silent_leaders_do_not_double_the_time_for_a_view() {
+        let mut decision = Decision::<()>::new((0..10).map(Origin).collect(), 7);
+        let signature = VoteSignature { model: None, signature: Signature([0; 64]) };
+        let mut counts = vec![doublings(&decision)];
+        // The first three leaders are silent.
+        for view in 1..=11 {
+            for voter in 3..10 {
+                decision.hear(Origin(voter), Ballot { view, kind: VoteKind::Skip, signature });
+            }
+            counts.push(doublings(&decision));
+        }
+        assert_eq!(counts, [0, 1, 1, 1, 2, 3, 4, 5, 6, 7, 9, 9]);
     }
 }

@@ -220,6 +220,11 @@ impl Manifest {
             "version",
             "must be above {RATINGS_VERSION} for spsa.committee, spsa.costly and spsa.row_parts"
         );
+        require!(
+            version > MOMENTA_VERSION || self.earlier_members.is_empty(),
+            "version",
+            "must be above {MOMENTA_VERSION} for earlier_members"
+        );
         let has_guests = matches!(self.founders, Founders::Minimum(2..));
         require!(
             version > HARDENED_VERSION

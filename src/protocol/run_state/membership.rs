@@ -3,13 +3,13 @@
 use super::super::rules::Rules;
 use super::RunState;
 use crate::base::id::{Height, NodeId, Origin};
+use crate::base::sample::KeyedRng;
 use crate::consensus::block::{
     CONTROLS_MAX, Control, ControlKey, Electorate, Proposal, voters_digest,
 };
 use crate::consensus::roster::ROSTER_LEN_MAX;
 use crate::consensus::ticket::{Invitation, Revocation};
 use crate::consensus::voters::{News, Voters, quorum};
-use crate::run::manifest::Admission;
 
 /// Each height admits one stranger, and one more per this number of working members. Invented members would leave their
 /// slots empty, so there is a limit.
@@ -20,6 +20,10 @@ const KEPT_MEMBERS: usize = 32;
 
 /// Up to this number of members, excluded ones keep their places. So they cannot simply join again.
 const KEPT_EXCLUDED: usize = ROSTER_LEN_MAX / 4;
+
+/// This number of a height's first leaders take turns by seniority, and the later ones are drawn.
+/// Machines of one site are neighbors in seniority, and they fail together.
+const LEADERS_IN_TURN: usize = 2;
 
 impl Rules {
     /// Whether a request is signed by its node, and fits the run's admission. This does not check whether the ticket is
@@ -38,13 +42,11 @@ impl Rules {
                 let is_for = |invitation: &Invitation| {
                     manifest.key.is_some_and(|key| invitation.is_for(run, self.scheme, &key, id))
                 };
-                is_signed()
-                    && !manifest.is_closed()
-                    && match manifest.admission {
-                        Admission::Open => invitation.as_ref().is_none_or(is_for),
-                        Admission::Invited => invitation.as_ref().is_some_and(is_for),
-                        Admission::Closed => false,
-                    }
+                let is_admitted = match invitation {
+                    Some(invitation) => is_for(invitation),
+                    None => manifest.needs_no_ticket_of(id),
+                };
+                is_signed() && !manifest.is_closed() && is_admitted
             }
         }
     }
@@ -253,7 +255,7 @@ impl RunState {
         self.names_of(&self.voters)
     }
 
-    /// The voters that decide on the next height.
+    /// The voters that decide on the next height, in the order in which they lead.
     pub(in crate::protocol) fn electorate(&self, rules: &Rules) -> Electorate {
         let all = self.voters.voting().iter().copied();
         let worked = |origin: &Origin| self.was_present(*origin);
@@ -261,6 +263,11 @@ impl RunState {
         let (mut voters, absent): (Vec<Origin>, Vec<Origin>) = all.partition(worked);
         let turn = self.certified as usize % voters.len().max(1);
         voters.rotate_left(turn);
+        let later = voters.split_off(LEADERS_IN_TURN.min(voters.len()));
+        // Neither a block nor a digest enters the draw, so no leader can choose its successors.
+        let mut rng = KeyedRng::from_seed("rumormill v26 leaders", self.certified, 0);
+        let drawn = rng.permutation(later.len() as u32);
+        voters.extend(drawn.into_iter().map(|place| later[place as usize]));
         voters.extend(absent);
         let quorum = quorum(voters.len(), rules.manifest.faulty_of(voters.len()));
         Electorate { voters, quorum }

@@ -123,7 +123,7 @@ impl Founders {
 pub enum Admission {
     /// All nodes. A member that joined without an invitation measures, but never votes.
     Open,
-    /// Nodes that have a ticket ([`crate::consensus::ticket`]).
+    /// Nodes that have a ticket ([`crate::consensus::ticket`]). The run file has one, too.
     Invited,
     /// No nodes. The founders stay the only members.
     Closed,
@@ -211,6 +211,9 @@ pub struct Manifest {
     /// The run whose model this run continues from, if there is one.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub continues: Option<Continuation>,
+    /// The members of that run. They are admitted by their keys.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub earlier_members: Vec<NodeId>,
     /// The training method.
     #[serde(default, skip_serializing_if = "is_default")]
     pub method: MethodKind,
@@ -317,6 +320,7 @@ impl Manifest {
             sketches: String::new(),
             lab: false,
             continues: None,
+            earlier_members: Vec::new(),
             method: MethodKind::Subspace,
             guard: false,
             baseline: None,
@@ -384,6 +388,11 @@ impl Manifest {
     /// Whether the founders stay the only members.
     pub fn is_closed(&self) -> bool {
         self.admission == Admission::Closed || self.graph.is_some()
+    }
+
+    /// Whether this node may join without a ticket. It has no vote then.
+    pub fn needs_no_ticket_of(&self, node: &NodeId) -> bool {
+        self.admission == Admission::Open || self.earlier_members.contains(node)
     }
 
     /// Whether the run judges members by their records over several rounds, as MoNNA does.

@@ -125,6 +125,8 @@ impl<T: Trainer> Simulation<T> {
             | Request::Unfit(_)
             | Request::Names(_)
             | Request::Stage(_)
+            | Request::Revoked(_)
+            | Request::Finished(_)
             | Request::Listing { .. }
             | Request::Project { .. }
             | Request::Addresses => Response::Nothing,

@@ -22,7 +22,7 @@ use crate::daemon::report::api::{Answer, Request};
 use crate::daemon::report::control::ask;
 use crate::daemon::runtime;
 use crate::member::directory::{directory_or_default, home};
-use crate::member::visit::runs_nearby;
+use crate::member::visit::{Nearby, runs_nearby};
 use crate::net::{
     Network, NetworkConfig, NetworkEvent, Reach, ip_of, reach, reservation_hint, usable_here,
 };
@@ -252,13 +252,16 @@ async fn local_network(heard: &mut BTreeSet<IpAddr>) -> Finding {
                     'client isolation' in the router, or join by address or ticket"
             .into());
     }
-    let runs = match heard.is_empty() {
-        true => Vec::new(),
-        false => runs_nearby().await.map_err(|error| format!("{error:#}"))?,
-    };
-    Ok(match runs.len() {
-        0 => "multicast works; no run was found here".into(),
-        runs => format!("multicast works; runs found: {runs} (`rumormill join` lists them)"),
+    let mut found = Nearby::default();
+    if !heard.is_empty() {
+        found = runs_nearby().await.map_err(|error| format!("{error:#}"))?;
+    }
+    Ok(match (found.open.len(), found.private.len()) {
+        (0, 0) => "multicast works; no run was found here".into(),
+        (0, nodes) => format!("multicast works; nodes of runs by invitation: {nodes}"),
+        (runs, _) => {
+            format!("multicast works; open runs found: {runs} (`rumormill join` lists them)")
+        }
     })
 }
 
@@ -285,7 +288,8 @@ async fn reachability(
             .map(|ip| format!("{ip}/tcp/{port}").parse().expect("a valid address"))
             .to_vec(),
     );
-    let config = NetworkConfig { listen, kad: None, mdns: false, ..NetworkConfig::default() };
+    let config =
+        NetworkConfig { listen, kad: None, mdns: false, upnp: true, ..NetworkConfig::default() };
     let mut network = network(NetworkConfig { relays: relays.to_vec(), ..config })?;
     let mut problems: BTreeSet<String> = BTreeSet::new();
     let searching = async {

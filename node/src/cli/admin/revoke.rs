@@ -14,6 +14,7 @@ use crate::daemon::report::api::Request;
 use crate::daemon::report::control::ask;
 use crate::daemon::report::members::Contribution;
 use crate::member::directory::directory_or_default;
+use crate::member::invitation;
 use crate::storage::file::command_for;
 use crate::storage::file::newest;
 use crate::storage::identity::{FILE_NAME, Identity, name_of, node_of};
@@ -22,13 +23,14 @@ use crate::storage::{revoked, run_key};
 /// Withdraw tickets of your run, so that nobody joins with them any more. Members stay
 #[derive(Clone, Debug, clap::Args)]
 pub(crate) struct WithdrawArgs {
-    /// The ticket [default: all that `share` and `invite` have printed here]
+    /// The ticket [default: all that `share` and `invite` have printed here, and the invitation in all copies of the run file]
     ticket: Option<String>,
     #[command(flatten)]
     run: OwnRun,
 }
 
-/// Remove a member from your run. Its records no longer count, and the others no longer talk to it
+/// Remove a member from your run. Its records no longer count, and the others no longer talk to it. All tickets so far are
+/// withdrawn, so that it cannot come back
 #[derive(Clone, Debug, clap::Args)]
 pub(crate) struct RemoveArgs {
     /// Its name as `rumormill peers` shows it, or the end of its peer id
@@ -52,11 +54,14 @@ struct Creator {
     run: RunId,
     keys: Keys,
     directory: PathBuf,
+    run_file: PathBuf,
+    /// The key of the invitation in that file.
+    invitation: Option<NodeId>,
 }
 
 impl Creator {
     fn find(OwnRun { run: path, data_dir }: &OwnRun) -> Result<Creator> {
-        let manifest = RunFile::read(path)?.run;
+        let RunFile { run: manifest, invitation, .. } = RunFile::read(path)?;
         ensure!(
             manifest.ruleset().revocation,
             "a run of rumormill 0.2 or older cannot revoke anything; make a new one, with --from for its model"
@@ -71,7 +76,13 @@ impl Creator {
             "{} is no data directory of a node; name yours with --data-dir",
             directory.display()
         );
-        Ok(Creator { run, keys, directory })
+        let invitation = invitation.map(|secret| secret.guest().ticket.key);
+        Ok(Creator { run, keys, directory, run_file: path.clone(), invitation })
+    }
+
+    /// The keys of all tickets so far, and of the run file's invitation.
+    fn tickets(&self) -> Vec<NodeId> {
+        revoked::tickets(&self.directory).into_iter().chain(self.invitation).collect()
     }
 
     /// Revokes these keys. Returns when that takes effect.
@@ -80,10 +91,23 @@ impl Creator {
             &self.directory,
             keys.iter().map(|key| Revocation::new(&self.run, &self.keys, *key)),
         )?;
+        if self.invitation.is_some_and(|key| keys.contains(&key)) {
+            invitation::renew(&self.run_file, &self.keys)?;
+        }
         match ask(&self.directory, &Request::Revoke) {
             Ok(answer) => answer.accepted().map(|_| "with the run's next decision"),
             Err(_) => Ok("when your node runs again"),
         }
+    }
+
+    /// How further members get in.
+    fn new_ways_in(&self) -> String {
+        let path = self.run_file.display();
+        let copy = match self.invitation {
+            Some(_) => format!(", and a new copy of {path} admits others, too"),
+            None => String::new(),
+        };
+        format!("`rumormill invite --run {path}` prints a new one{copy}")
     }
 }
 
@@ -91,7 +115,7 @@ impl Creator {
 pub(crate) fn withdraw(args: &WithdrawArgs) -> Result<u8> {
     let creator = Creator::find(&args.run)?;
     let keys = match &args.ticket {
-        None => revoked::tickets(&creator.directory),
+        None => creator.tickets(),
         Some(text) => {
             let word = text.split_whitespace().last().unwrap_or_default();
             let ticket = TicketLine::parse(&TicketLine::found_in(word))?
@@ -104,10 +128,10 @@ pub(crate) fn withdraw(args: &WithdrawArgs) -> Result<u8> {
         }
     };
     say!(
-        "tickets that are withdrawn {}: {}; `rumormill invite --run {}` prints a new one",
+        "tickets that are withdrawn {}: {}; {}",
         creator.revoke(&keys)?,
         keys.len(),
-        args.run.run.display()
+        creator.new_ways_in()
     );
     Ok(0)
 }
@@ -136,11 +160,13 @@ pub(crate) fn remove(args: &RemoveArgs) -> Result<u8> {
         "that is your own node; `{}` gives up its vote",
         command_for("leave", &creator.directory)
     );
+    // Nothing says which tickets the member has seen.
+    let keys = [vec![member], creator.tickets()].concat();
     say!(
-        "{} is removed {}. It keeps the model so far. With a ticket that still counts, it can join under a new name; `rumormill withdraw --run {}` prevents that",
+        "{} is removed {}, and keeps the model so far. The other members stay, but no ticket so far lets anybody join; {}",
         name_of(&member),
-        creator.revoke(&[member])?,
-        args.run.run.display()
+        creator.revoke(&keys)?,
+        creator.new_ways_in()
     );
     Ok(0)
 }

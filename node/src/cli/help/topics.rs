@@ -196,7 +196,7 @@ pub(super) const FLAG_GROUPS: [(&str, &str); 11] = [
     ),
     (
         "Network",
-        "family topology rates as peer only-peers listen public-relays relay announce no-mdns quic processes edge-rate exchanges-per-round gradient-rate",
+        "family topology rates as peer only-peers listen public-relays relay announce upnp no-mdns quic processes edge-rate exchanges-per-round gradient-rate",
     ),
     (
         "Byzantine members",

@@ -6,11 +6,12 @@ use anyhow::{Result, bail, ensure};
 use rumormill::sparse::settings::ENDLESS_STEPS;
 
 use crate::config::run_file::RunFile;
+use crate::member::invitation;
 use crate::member::next_run::{Sequel, tell_changes};
 use crate::member::replay::Replayed;
-use crate::storage::file::write_atomically;
+use crate::storage::file::newest;
 use crate::storage::identity::Identity;
-use crate::storage::{checkpoint, run_key};
+use crate::storage::{checkpoint, revoked, run_key};
 
 /// Begin a new run from the last model of an old one: if too many voters are gone for good, or for more rounds
 #[derive(Clone, Debug, clap::Args)]
@@ -55,7 +56,9 @@ pub(crate) fn run(args: &ContinueArgs) -> Result<u8> {
         "the old run has no rounds left; set the number of rounds of the new one with --rounds"
     );
     let (key, old_key) = (Identity::generate(), run_key::find(&args.run, run)?);
+    let revoked = revoked::read(&newest(&args.data_dir))?;
     let sequel = Sequel {
+        revoked: &revoked,
         key: key.node_id(),
         signer: old_key.as_ref(),
         members: args.members,
@@ -69,8 +72,8 @@ pub(crate) fn run(args: &ContinueArgs) -> Result<u8> {
     let run = manifest.run_id();
     let place = checkpoint::write_base(&base, &manifest, &state)?;
     let node = file.node.with_base(&place);
-    let new = RunFile { run: manifest, node, faults: None };
-    write_atomically(&args.out, &new.render()?)?;
+    let new = RunFile::new(manifest, node);
+    invitation::write_run_file(&args.out, &new, &key)?;
     crate::storage::run_key::write(&args.out, &key)?;
     say!(
         "wrote {} (run {}): it goes on from the model after {} heights ({} rounds) of run {}",
@@ -86,17 +89,14 @@ pub(crate) fn run(args: &ContinueArgs) -> Result<u8> {
         }
         false => say!("start it with `rumormill node --run {}`", args.out.display()),
     }
-    if new.run.is_private() {
+    let invite = format!("`rumormill invite --run {}` prints one", args.out.display());
+    if old_key.is_some() {
         say!(
-            "other members need a ticket of the new run: `rumormill invite --run {}` prints one",
-            args.out.display()
+            "members of the old run follow automatically when they meet a node of the new one; others need a ticket: {invite}"
         );
-    } else if old_key.is_some() {
-        say!("members of the old run follow automatically when they meet a node of the new one");
     } else {
         say!(
-            "{} is missing, so no node follows automatically; other nodes join with `rumormill \
-             join ADDRESS`",
+            "{} is missing, so no node follows automatically; other members need a ticket: {invite}",
             run_key::path_of(&args.run).display()
         );
     }

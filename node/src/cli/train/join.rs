@@ -40,10 +40,8 @@ pub(crate) fn run(args: &JoinArgs) -> Result<u8> {
         (Some(destination), _) => destination,
         (None, Some(directory)) => {
             let ticket = saved_ticket(&newest(directory))?;
-            Destination {
-                addresses: ticket.iter().flat_map(|ticket| ticket.addresses.clone()).collect(),
-                ticket,
-            }
+            let addresses = ticket.iter().flat_map(|ticket| ticket.addresses.clone()).collect();
+            Destination::new(ticket, addresses)
         }
         (None, None) => {
             refuse_if(
@@ -79,8 +77,13 @@ pub(crate) fn run(args: &JoinArgs) -> Result<u8> {
 /// Lists the runs of the local network.
 fn list() -> Result<u8> {
     say!("looking for runs on this network…");
-    let runs = runtime()?.block_on(runs_nearby())?;
-    if runs.is_empty() {
+    let found = runtime()?.block_on(runs_nearby())?;
+    if !found.private.is_empty() {
+        say!(
+            "nodes of runs by invitation: {}; to join one, ask its creator for a ticket, and use `rumormill join TICKET`",
+            found.private.len()
+        );
+    } else if found.open.is_empty() {
         return Err(Unreachable(
             "no run was found on this network; ask for a ticket (`rumormill share` prints one), or check the \
              network with `rumormill doctor`"
@@ -89,7 +92,7 @@ fn list() -> Result<u8> {
         .into());
     }
     let mut text = String::new();
-    for (run, address) in runs {
+    for (run, address) in found.open {
         let admission = match run.admission {
             Admission::Open => "open",
             Admission::Invited => "needs a ticket",

@@ -1,6 +1,8 @@
 //! Peers: which ones the node talks to, and what each may cost.
 
 pub(crate) mod address_book;
+mod addresses;
+pub(crate) mod at_end;
 mod bans;
 pub(super) mod budget;
 pub(crate) mod door;
@@ -12,6 +14,7 @@ pub(crate) mod other_runs;
 mod postponed;
 pub(crate) mod presence;
 pub(crate) mod private_runs;
+mod revocations;
 mod state;
 
 pub use state::Peering;

@@ -5,14 +5,14 @@ use std::time::{Duration, Instant};
 use rumormill::base::id::NodeId;
 use rumormill::base::keys::Scheme;
 use rumormill::protocol::Protocol;
-use rumormill::protocol::message::Start;
+use rumormill::protocol::message::{Refusal, Request, Response, Start};
 use rumormill::run::continuation::Succession;
 use rumormill::run::manifest::{Difference, Manifest};
 use tracing::{error, info, warn};
 
 use crate::daemon::peers::state::{OTHERS_MAX, Peers};
 use crate::daemon::sync::StateSync;
-use crate::net::Network;
+use crate::net::{Network, RequestId};
 use crate::storage::identity::{name_of, peer_of};
 
 /// How long a link to a node of another run stays open. The other node refuses only after it has this node's hello, and
@@ -23,6 +23,61 @@ const FAREWELL: Duration = Duration::from_secs(1);
 const LONG_FAREWELL: Duration = Duration::from_secs(600);
 
 impl Peers {
+    /// Asks a peer that has shown the ticket of another run for its manifest. A run that continues
+    /// this one answers, because it knows this node's key.
+    pub(super) fn ask_which_run(&mut self, network: &mut Network, node: NodeId) {
+        if let Some(peer) = peer_of(node).filter(|_| !self.door.inquiries.contains_key(&node)) {
+            self.door.inquiries.insert(node, network.request(peer, Request::Manifest.encode()));
+        }
+    }
+
+    /// Takes an answer to [`Peers::ask_which_run`]. Returns whether it is one.
+    pub(crate) fn on_which_run(
+        &mut self,
+        protocol: &Protocol,
+        network: &mut Network,
+        sync: &mut StateSync,
+        (node, id): (NodeId, RequestId),
+        answer: Option<&[u8]>,
+    ) -> bool {
+        if self.door.inquiries.get(&node) != Some(&id) {
+            return false;
+        }
+        // The waits below replace the one for a ticket.
+        self.refused.remove(&node);
+        match answer.map(Response::decode) {
+            Some(Ok(Response::Manifest(theirs))) if theirs.check().is_ok() => {
+                self.meet_other(protocol, network, sync, node, &theirs, None);
+            }
+            Some(Ok(Response::Private)) => {
+                if self.note_other_run(node) {
+                    let text = format!(
+                        "peer {} takes part in another run, which is by invitation: every `rumormill init` makes a new \
+                         run; use one run.toml on all nodes, or a ticket",
+                        name_of(&node)
+                    );
+                    tell(network, &node, &text);
+                }
+                self.dismiss(node);
+            }
+            // A visitor answers no question.
+            _ => {
+                self.tell_refused(&node, Refusal::Foreign);
+                self.dismiss(node);
+            }
+        }
+        self.refused.entry(node).or_insert_with(|| Instant::now() + LONG_FAREWELL);
+        true
+    }
+
+    /// Notes that this node does not look for a peer any more. Returns whether that is new.
+    fn note_other_run(&mut self, node: NodeId) -> bool {
+        if let (Some(book), Some(peer)) = (&mut self.book, peer_of(node)) {
+            book.forget(peer);
+        }
+        self.other_runs.len() < OTHERS_MAX && self.other_runs.insert(node)
+    }
+
     /// Handles a peer that takes part in another run, or in another start of this run.
     pub(crate) fn meet_other(
         &mut self,
@@ -56,14 +111,11 @@ impl Peers {
         if succession == Some(Succession::Follow) && sync.checkpoints.is_some() {
             return sync.follow(network, peer, theirs);
         }
-        if let (Some(book), Some(peer)) = (&mut self.book, peer_of(peer)) {
-            book.forget(peer);
-        }
-        if self.other_runs.len() < OTHERS_MAX && self.other_runs.insert(peer) {
+        if self.note_other_run(peer) {
             match (succession, ours.difference(theirs)) {
                 (Some(Succession::Choose(height)), _) if height >= certified => warn!(
                     "{} takes part in a run that continues this one, but was made without this run's run.key. This node stays. If you trust that node, \
- use `rumormill join` with another --data-dir",
+ ask it for a ticket, and use `rumormill join` with another --data-dir",
                     name_of(&peer)
                 ),
                 (Some(Succession::Choose(height)), _) => warn!(
@@ -121,9 +173,15 @@ impl Peers {
                 "peer {peer} takes part in another run: run.{field} is {ours} here and {theirs} there"
             ),
         };
-        match peer_of(*node).is_some_and(|peer| network.is_named(peer)) {
-            true => error!("{text}"),
-            false => info!("{text}"),
-        }
+        tell(network, node, &text);
+    }
+}
+
+/// Logs that a peer takes part in another run. That is an error only if the user has named the peer.
+fn tell(network: &Network, node: &NodeId, text: &str) {
+    if peer_of(*node).is_some_and(|peer| network.is_named(peer)) {
+        error!("{text}");
+    } else {
+        info!("{text}");
     }
 }

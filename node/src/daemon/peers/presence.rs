@@ -3,8 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
 
-use rumormill::base::id::{NodeId, Origin};
-use rumormill::base::time::Time;
+use rumormill::base::id::NodeId;
 use rumormill::protocol::Protocol;
 use rumormill::protocol::message::{Request, Response};
 use tracing::{info, warn};
@@ -36,8 +35,6 @@ pub(crate) struct Attendance {
     process: u64,
     /// Whether the user was told of another machine with this node's key.
     has_warned: bool,
-    /// The members that were there at the end of the run.
-    at_end: BTreeSet<NodeId>,
 }
 
 /// The processes that have used one identity.
@@ -67,48 +64,6 @@ impl Processes {
 }
 
 impl Attendance {
-    /// Notes who is there while a run is at its end.
-    pub(crate) fn note_end<'a>(
-        &mut self,
-        protocol: &Protocol,
-        neighbors: impl Iterator<Item = &'a NodeId>,
-    ) {
-        let state = protocol.state();
-        let has_scripts = protocol.manifest().has_scripts();
-        if !(protocol.is_finished() || has_scripts && state.stage().is_paused()) {
-            return self.at_end.clear();
-        }
-        // Of a member that is no neighbor, only its last records tell.
-        let has_worked = |origin: Origin| match has_scripts {
-            true => state.was_present(origin),
-            false => state.has_worked_lately(origin),
-        };
-        let present = state.roster().ids().filter(|(origin, _)| has_worked(*origin));
-        self.at_end.extend(present.map(|(_, id)| *id).chain([protocol.id()]));
-        self.at_end.extend(neighbors);
-    }
-
-    /// The members that were away at that end, or have not reached it. Before it, there are none.
-    pub(crate) fn lacking(&self, protocol: &Protocol, now: Time) -> Vec<NodeId> {
-        let has_scripts = protocol.manifest().has_scripts();
-        // A node that has fetched the result has not seen the end itself.
-        let has_fetched = protocol.deciding().chain.built_on().0 == protocol.certified();
-        if self.at_end.is_empty() || (has_fetched && !has_scripts) {
-            return Vec::new();
-        }
-        let mut behind = BTreeSet::<NodeId>::new();
-        if has_scripts {
-            // It does not matter here how long ago a link was lost.
-            behind.extend(protocol.owed_the_model(now, now));
-        } else {
-            let neighbors = protocol.neighbors();
-            let late = neighbors.greeted().filter(|(_, theirs)| *theirs < protocol.certified());
-            behind.extend(late.map(|(member, _)| member).chain(neighbors.cut_off()));
-        }
-        let members = protocol.state().roster().ids().map(|(_, id)| *id);
-        members.filter(|id| behind.contains(id) || !self.at_end.contains(id)).collect()
-    }
-
     pub(crate) fn new(process: u64) -> Attendance {
         Attendance { process, ..Attendance::default() }
     }

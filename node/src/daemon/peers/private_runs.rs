@@ -1,29 +1,29 @@
-//! Who may learn anything about a run that is not open.
+//! Who may learn anything about a run that is not open, and who may found any run.
 //!
 //! A peer gets a link and answers only if it is a member, has invited this node, or shows a ticket that counts. All
-//! others hear nothing but [`Response::Private`], and are disconnected. Kademlia would tell anybody who takes part. So such a run
-//! has none, and its members ask each other for addresses.
+//! others hear nothing but [`Response::Private`], and are disconnected.
 
 use std::fmt::Display;
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
-use libp2p::{Multiaddr, PeerId};
+use libp2p::PeerId;
 use rumormill::base::id::{NodeId, RunId};
 use rumormill::base::keys::Scheme;
 use rumormill::consensus::ticket::Pass;
 use rumormill::protocol::Protocol;
-use rumormill::protocol::message::{Refusal, Request, Response};
+use rumormill::protocol::message::{Frame, Refusal, Request, Response};
+use rumormill::run::manifest::Admission;
 
 use crate::daemon::peers::state::{OTHERS_MAX, Peers};
 use crate::net::{Network, RequestId};
-use crate::storage::identity::{node_of, peer_of};
+use crate::storage::identity::peer_of;
 
 /// Time in which a new peer must show its ticket.
 const PASS_WAIT: Duration = Duration::from_secs(20);
 
-/// Maximum number of members in an answer, and of addresses for each.
-const MEMBERS_MAX: usize = 64;
-const ADDRESSES_MAX: usize = 8;
+/// How often a ticket is shown on one link. If both nodes have dialed, one connection is closed,
+/// maybe with the request.
+const SHOWN_MAX: u32 = 3;
 
 /// Time between a peer's removal and the end of its link.
 const LAST_WORDS: Duration = Duration::from_secs(2);
@@ -56,9 +56,9 @@ pub(crate) fn tell_refused(why: impl Display) {
 impl Peers {
     /// Whether a peer may learn about the run.
     pub(crate) fn admits(&self, protocol: &Protocol, node: &NodeId) -> bool {
-        let is_member = protocol.state().roster().origin(node).is_some();
         // A member is to hear of its removal, unless no decision can follow.
-        if self.is_revoked(protocol, node) && (!is_member || protocol.is_finished()) {
+        let is_listed = || protocol.state().roster().origin(node).is_some();
+        if self.is_revoked(protocol, node) && (!is_listed() || protocol.is_finished()) {
             return false;
         }
         !protocol.manifest().is_private()
@@ -66,16 +66,48 @@ impl Peers {
             || self.is_known(protocol, node)
     }
 
-    /// Whether a peer is a member, or has shown a ticket that counts.
+    /// Whether a peer is a member of this run or of the one before, or has shown a ticket that counts.
     pub(crate) fn is_known(&self, protocol: &Protocol, node: &NodeId) -> bool {
-        protocol.state().roster().origin(node).is_some()
+        is_member(protocol, node)
             || self.door.admitted.get(node).is_some_and(|(ticket, terms)| {
                 !self.is_revoked(protocol, ticket) && !terms.has_expired(unix_s())
             })
     }
 
-    fn is_revoked(&self, protocol: &Protocol, key: &NodeId) -> bool {
-        self.door.revoked.contains(key) || protocol.state().voters().is_revoked(key)
+    pub(super) fn is_revoked(&self, protocol: &Protocol, key: &NodeId) -> bool {
+        self.revocations.has(key) || protocol.state().voters().is_revoked(key)
+    }
+
+    /// A peer's frame, as far as it counts. Only invited peers say who is there to found a run, so
+    /// a stranger gets neither a founder's vote nor a name in the graph.
+    pub(crate) fn without_strangers(
+        &self,
+        protocol: &Protocol,
+        from: &NodeId,
+        bytes: Vec<u8>,
+    ) -> Vec<u8> {
+        let is_invited = || self.door.inviter == Some(*from) || self.is_known(protocol, from);
+        if protocol.is_started() || (is_invited() && !self.is_revoked(protocol, from)) {
+            return bytes;
+        }
+        match Frame::decode(&bytes) {
+            Ok(Frame::Start { founding, .. }) => {
+                Frame::Start { present: Vec::new(), founding }.encode()
+            }
+            _ => bytes,
+        }
+    }
+
+    /// Why this node may not take part, if a peer that it believes has said so.
+    pub(crate) fn refusal(&self, protocol: &Protocol) -> Option<Refusal> {
+        // A peer that is behind may not know that this node has joined in time.
+        let may_stay = is_member(protocol, &protocol.id()) || !protocol.manifest().is_private();
+        if let Some(inviter) = &self.door.inviter {
+            let told = *self.door.refusals.get(inviter)?;
+            return (!may_stay || told == Refusal::Removed).then_some(told);
+        }
+        let mut told = self.door.refusals.iter().filter(|(node, _)| self.is_known(protocol, node));
+        if may_stay { None } else { told.next().map(|(_, refusal)| *refusal) }
     }
 
     /// Ends the links of peers that were removed, or whose tickets no longer count. They have a moment to learn the reason.
@@ -99,9 +131,11 @@ impl Peers {
         self.unreachable.retain(|(about, _)| !about.ends_with(&name));
         let Some(node) = self.neighbor(peer) else { return false };
         self.connected.insert(node);
+        self.unanswering.remove(&peer);
         // A refusal holds for one link. A node that was in another run may have moved on to this one.
         self.refused.remove(&node);
-        self.show_ticket(protocol, network, peer);
+        self.door.shown.remove(&node);
+        self.show_ticket(protocol, network, node);
         if self.admits(protocol, &node) {
             return true;
         }
@@ -110,11 +144,13 @@ impl Peers {
         false
     }
 
-    fn show_ticket(&mut self, protocol: &Protocol, network: &mut Network, peer: PeerId) {
-        if let Some(guest) = self.door.guest.as_ref().filter(|_| protocol.manifest().is_private()) {
+    fn show_ticket(&mut self, protocol: &Protocol, network: &mut Network, node: NodeId) {
+        let times = self.door.shown.remove(&node).map_or(0, |(_, times)| times);
+        if let Some((guest, peer)) = self.door.guest.as_ref().zip(peer_of(node))
+            && times < SHOWN_MAX
+        {
             let request = network.request(peer, Request::Pass(guest.pass(&protocol.id())).encode());
-            let is_inviter = self.door.inviter == node_of(peer);
-            self.door.shown = is_inviter.then_some(request).or(self.door.shown);
+            self.door.shown.insert(node, (request, times + 1));
         }
     }
 
@@ -130,25 +166,51 @@ impl Peers {
     }
 
     /// Checks a peer's ticket, and tells the user if it does not count.
-    pub(crate) fn on_pass(&mut self, protocol: &Protocol, node: NodeId, pass: &Pass) -> Response {
-        let (rules, key) = (protocol.rules(), pass.ticket.key);
-        let used = protocol.state().voters().tickets().get(&key).copied().unwrap_or(0);
-        let refusal = match () {
-            () if self.is_revoked(protocol, &node) && !self.admits(protocol, &node) => {
-                Some(Refusal::Removed)
+    pub(crate) fn on_pass(
+        &mut self,
+        protocol: &Protocol,
+        network: &mut Network,
+        node: NodeId,
+        pass: &Pass,
+    ) -> Response {
+        let Some(refusal) = self.check(protocol, &node, pass) else {
+            if !self.is_known(protocol, &node) {
+                self.door.admitted.insert(node, (pass.ticket.key, pass.ticket.terms));
             }
-            () if self.is_known(protocol, &node) => return Response::Nothing,
-            () if self.is_revoked(protocol, &key) => Some(Refusal::Withdrawn),
-            () => rules.manifest.key.map_or(Some(Refusal::Foreign), |run_key| {
-                refusal(pass, &rules.ticket_id, &run_key, &node, used)
-            }),
+            return Response::Nothing;
         };
-        match refusal {
-            None => _ = self.door.admitted.insert(node, (key, pass.ticket.terms)),
-            Some(refusal) if !self.admits(protocol, &node) => self.tell_refused(&node, refusal),
-            Some(_) => {}
+        // A visitor that is no member shows its ticket next.
+        if !self.admits(protocol, &node) && !pass.is_of_member() {
+            match refusal {
+                Refusal::Foreign => self.ask_which_run(network, node),
+                _ => self.tell_refused(&node, refusal),
+            }
         }
-        refusal.map_or(Response::Nothing, Response::Refused)
+        Response::Refused(refusal)
+    }
+
+    /// Why a peer's pass does not admit it, unless it does.
+    fn check(&self, protocol: &Protocol, node: &NodeId, pass: &Pass) -> Option<Refusal> {
+        let (rules, key) = (protocol.rules(), pass.ticket.key);
+        if self.is_revoked(protocol, node) && !self.admits(protocol, node) {
+            return Some(Refusal::Removed);
+        }
+        if self.is_known(protocol, node) {
+            return None;
+        }
+        if self.is_revoked(protocol, &key) {
+            return Some(if pass.is_of_member() { Refusal::Removed } else { Refusal::Withdrawn });
+        }
+        if is_member(protocol, &key) && pass.is_signed_for(Scheme::Ed25519, node) {
+            return None;
+        }
+        let Some(run_key) = rules.manifest.key else { return Some(Refusal::Foreign) };
+        // No ticket has a use left in a run that names all its members.
+        let used = match rules.manifest.admission {
+            Admission::Closed => u16::MAX,
+            _ => protocol.state().voters().tickets().get(&key).copied().unwrap_or(0),
+        };
+        refusal(pass, &rules.ticket_id, &run_key, node, used)
     }
 
     /// Tells the user once that a node cannot take part, and why.
@@ -158,93 +220,34 @@ impl Peers {
         }
     }
 
-    /// Takes the inviter's answer to this node's ticket. Returns whether it is that one.
+    /// Takes a peer's answer to this node's ticket. Returns whether it is one.
     pub(crate) fn on_shown(
         &mut self,
         protocol: &Protocol,
         network: &mut Network,
-        peer: PeerId,
+        node: NodeId,
         id: RequestId,
         answer: Option<&[u8]>,
     ) -> bool {
-        let is_awaited = self.door.shown.take_if(|shown| *shown == id).is_some();
-        // If both nodes have dialed, one connection is closed, maybe with this request. It is repeated once.
-        let was_repeated = is_awaited && std::mem::take(&mut self.door.is_repeated);
-        if is_awaited && answer.is_none() && !was_repeated && network.is_connected(peer) {
-            self.door.is_repeated = true;
-            self.show_ticket(protocol, network, peer);
-        }
-        if let Some(Ok(Response::Refused(refusal))) =
-            answer.filter(|_| is_awaited).map(Response::decode)
-        {
-            self.door.refusal = Some(refusal);
-        }
-        is_awaited
-    }
-
-    /// The addresses of members, as far as this node knows them. With a graph, they are those of the `asker`'s neighbors.
-    pub(crate) fn member_addresses(&self, protocol: &Protocol, asker: &NodeId) -> Response {
-        let is_meant = |node: &NodeId| match &protocol.manifest().graph {
-            Some(graph) => graph.share(asker, node).is_some() && self.admits(protocol, node),
-            None => protocol.state().roster().origin(node).is_some(),
-        };
-        let known = self.book.iter().flat_map(|book| book.peers());
-        let members = known.filter_map(|(peer, addresses)| {
-            let node = node_of(*peer).filter(is_meant)?;
-            Some((node, addresses.iter().take(ADDRESSES_MAX).map(Multiaddr::to_vec).collect()))
-        });
-        Response::Addresses(members.take(MEMBERS_MAX).collect())
-    }
-
-    /// Asks the neighbors where other members are, while this node has fewer than `target` links, or lacks one of its graph.
-    pub(crate) fn ask_addresses(
-        &mut self,
-        protocol: &Protocol,
-        network: &mut Network,
-        target: usize,
-    ) {
-        let others = protocol.state().roster().members().saturating_sub(1);
-        let asked = match protocol.manifest().graph {
-            Some(_) if self.lacks_edges(protocol) => Vec::from_iter(self.connected.iter().copied()),
-            None if protocol.manifest().is_private() && self.links.len() < target.min(others) => {
-                self.links.keys().copied().collect()
-            }
-            _ => Vec::new(),
-        };
-        for node in asked {
-            let Some(peer) = peer_of(node) else { continue };
-            self.door.asked.insert(node, network.request(peer, Request::Addresses.encode()));
-        }
-    }
-
-    /// Takes an answer to [`Peers::ask_addresses`]. Returns whether it is one.
-    pub(crate) fn on_addresses(
-        &mut self,
-        protocol: &Protocol,
-        network: &mut Network,
-        from: PeerId,
-        id: RequestId,
-        answer: Option<&[u8]>,
-    ) -> bool {
-        let Some(from) = node_of(from).filter(|node| self.door.asked.get(node) == Some(&id)) else {
+        if self.door.shown.get(&node).is_none_or(|(shown, _)| *shown != id) {
             return false;
-        };
-        self.door.asked.remove(&from);
-        let Some(Ok(Response::Addresses(members))) = answer.map(Response::decode) else {
-            return true;
-        };
-        for (node, addresses) in members.into_iter().take(MEMBERS_MAX) {
-            let is_wanted = node != protocol.id()
-                && self.admits(protocol, &node)
-                && !self.links.contains_key(&node);
-            let addresses = addresses
-                .into_iter()
-                .take(ADDRESSES_MAX)
-                .filter_map(|bytes| Multiaddr::try_from(bytes).ok());
-            if let Some(peer) = peer_of(node).filter(|_| is_wanted) {
-                self.on_discovered(protocol, network, peer, addresses.collect());
+        }
+        match answer.map(Response::decode) {
+            None => self.show_ticket(protocol, network, node),
+            Some(Ok(Response::Refused(refusal))) => {
+                // That one only says that the peer takes part in another run.
+                if refusal != Refusal::Foreign {
+                    self.door.refusals.insert(node, refusal);
+                }
             }
+            Some(_) => _ = self.door.refusals.remove(&node),
         }
         true
     }
+}
+
+/// Whether a node is a member of the run, or of the one that this continues.
+fn is_member(protocol: &Protocol, node: &NodeId) -> bool {
+    protocol.state().roster().origin(node).is_some()
+        || protocol.manifest().earlier_members.contains(node)
 }

@@ -16,6 +16,7 @@ use crate::daemon::peers::door::Door;
 use crate::daemon::peers::friends;
 use crate::daemon::peers::graph::has_edge;
 use crate::daemon::peers::postponed::Postponed;
+use crate::daemon::peers::revocations::Revocations;
 use crate::daemon::sync::DiskResult;
 use crate::net::{
     DownReason, NO_HOLE, Network, NetworkEvent, REMEDIES, RequestId, ResponseToken,
@@ -38,6 +39,9 @@ const SEEK_EVERY: Duration = Duration::from_secs(10);
 
 /// Time between two such looks while an edge of the run's graph has no link.
 const SEEK_EDGES_EVERY: Duration = Duration::from_secs(2);
+
+/// Time after which the node looks for more peers, once a link has come or gone.
+const SEEK_SOON: Duration = Duration::from_secs(1);
 
 /// Time for which history that is on its way from one neighbor is not asked of another one.
 const HISTORY_WAIT: Duration = Duration::from_secs(60);
@@ -62,6 +66,9 @@ pub(crate) struct Peers {
     /// The nodes with a connection. With a graph, not all of them have a link.
     pub(crate) connected: BTreeSet<NodeId>,
     pub(crate) door: Door,
+    pub(crate) revocations: Revocations,
+    /// The last request for addresses to each neighbor, until it is answered.
+    pub(super) asked_addresses: BTreeMap<NodeId, RequestId>,
     pub(crate) friends: friends::Friends,
     /// Whether the run's creator has gone on with another project.
     pub(crate) is_superseded: bool,
@@ -83,6 +90,8 @@ pub(crate) struct Peers {
     pub(crate) refused: BTreeMap<NodeId, Instant>,
     /// Peers that were found and then dialed.
     sought: BTreeSet<PeerId>,
+    /// Those of them whose last dial has failed. Others are sought in their places meanwhile.
+    pub(super) unanswering: BTreeSet<PeerId>,
     /// Last addresses of the run's nodes; `None` without a data directory.
     pub(crate) book: Option<AddressBook>,
     seek_at: Instant,
@@ -116,6 +125,8 @@ impl Peers {
             foreign: BTreeSet::new(),
             neighbors,
             door,
+            revocations: Revocations::default(),
+            asked_addresses: BTreeMap::new(),
             friends: Default::default(),
             is_superseded: false,
             are_needless: false,
@@ -130,6 +141,7 @@ impl Peers {
             other_runs: BTreeSet::new(),
             refused: BTreeMap::new(),
             sought: BTreeSet::new(),
+            unanswering: BTreeSet::new(),
         }
     }
 }
@@ -159,6 +171,16 @@ impl Peers {
         }
     }
 
+    /// Notes that a link has come or gone. The node may need other peers now, or can ask for them.
+    pub(crate) fn seek_soon(&mut self) {
+        self.seek_at = self.seek_at.min(Instant::now() + SEEK_SOON);
+    }
+
+    /// The number of peers that were sought, and are there or may be.
+    fn sought_len(&self) -> usize {
+        self.sought.difference(&self.unanswering).count()
+    }
+
     /// Looks for peers at their last addresses, while the node has too few.
     pub(crate) fn seek_again(&mut self, protocol: &Protocol, network: &mut Network) {
         let Peering::Found { target, .. } = self.neighbors else { return };
@@ -170,7 +192,7 @@ impl Peers {
         self.ask_addresses(protocol, network, target);
         let Some(book) = &self.book else { return };
         for (peer, addresses) in book.peers() {
-            if self.sought.len() >= target && !is_along_edge(protocol, *peer) {
+            if self.sought_len() >= target && !is_along_edge(protocol, *peer) {
                 continue;
             }
             let is_free = !network.is_banned(*peer) && !network.is_connected(*peer);
@@ -278,7 +300,11 @@ impl Peers {
         }
         let Some(node) = node_of(peer) else { return false };
         self.connected.remove(&node);
-        self.door.forget(&node);
+        // The peer may have shown its ticket on the connection that replaces this one.
+        if !matches!(reason, DownReason::Replaced) {
+            self.door.forget(&node);
+        }
+        self.asked_addresses.remove(&node);
         self.offences.remove(&node);
         self.postponed.forget(peer);
         self.links.remove(&node).is_some()
@@ -323,9 +349,8 @@ impl Peers {
         if is_other || network.is_banned(peer) || self.sought.contains(&peer) {
             return;
         }
-        if self.sought.len() < target
-            || (self.sought.len() < OTHERS_MAX && is_along_edge(protocol, peer))
-        {
+        let has_place = self.sought_len() < target || is_along_edge(protocol, peer);
+        if has_place && self.sought.len() < OTHERS_MAX {
             debug!(%peer, "found a peer");
             self.sought.insert(peer);
             network.want(peer, addresses);
@@ -378,6 +403,9 @@ impl Peers {
 
     /// Gives up a peer that was found, after it could not be reached several times. It is found again when it is back.
     fn give_up(&mut self, network: &mut Network, peer: PeerId, retry_in: Option<Duration>) {
+        if self.sought.contains(&peer) && self.unanswering.insert(peer) {
+            self.seek_soon();
+        }
         if retry_in.is_some_and(|pause| pause >= GONE) {
             self.forget_found(network, peer);
             if let Some(book) = &mut self.book {
@@ -388,6 +416,7 @@ impl Peers {
 
     /// Forgets a peer that was found, so that the node can look for another one.
     pub(super) fn forget_found(&mut self, network: &mut Network, peer: PeerId) {
+        self.unanswering.remove(&peer);
         if self.sought.remove(&peer) {
             network.unwant(peer);
         }

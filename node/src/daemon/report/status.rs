@@ -39,6 +39,10 @@ pub struct Status {
     pub members: usize,
     /// Members that decide which records count, by standing.
     pub voters: Vec<String>,
+    /// The number of these voters that this node hears, directly or through others. It counts itself.
+    pub voters_heard: usize,
+    /// The number of them that a decision needs.
+    pub voters_needed: usize,
     /// Maximum number of these voters that may be faulty.
     pub tolerated: usize,
     /// The Byzantine members that the run withstands now.
@@ -133,6 +137,13 @@ impl Status {
         text += &format!("voters    {} ({lies}{leaving})\n", self.voters.len());
         for voter in &self.voters {
             text += &format!("          {voter}\n");
+        }
+        if !self.voters.is_empty() {
+            let Status { voters_heard, voters_needed, voters, .. } = self;
+            text += &format!(
+                "heard     {voters_heard} of {} voters; a decision needs {voters_needed}\n",
+                voters.len()
+            );
         }
         text += &format!("defense   the run {}\n", self.defense);
         for node in &self.differing {

@@ -69,6 +69,6 @@ impl JoinArgs {
             Some(ticket) => ticket.addresses.clone(),
             None => vec![address::parse(&from).map_err(|problem| anyhow!("{problem}"))?],
         };
-        Ok(Some(Destination { ticket, addresses }))
+        Ok(Some(Destination::new(ticket, addresses)))
     }
 }

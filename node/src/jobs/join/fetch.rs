@@ -80,7 +80,7 @@ pub(super) fn fetch(
         visit.leave().await;
         Ok((run, base, data))
     })?;
-    let file = RunFile { run: manifest, node: NodeSettings::default(), faults: None };
+    let file = RunFile::new(manifest, NodeSettings::default());
     let mut plan = Launch { base, ..Launch::new(file, None, args.options.data_dir.as_deref())? };
     if let Err(error) = AddressBook::add_members(&plan.directory, members) {
         tracing::warn!("the other members' addresses were not saved: {error:#}");

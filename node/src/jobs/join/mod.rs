@@ -70,13 +70,17 @@ impl Join {
 
     /// The plan of the run: the one that this machine has kept, or the inviting node's.
     fn plan(&mut self, remote: &Remote) -> Result<Launch> {
-        let (args, destination) = (&self.args, &self.destination);
+        let (args, destination) = (&self.args, &mut self.destination);
         let run = destination.ticket.as_ref().map(TicketLine::run);
         remote.reach(Step::Fetching);
         let mut plan = match kept(run.as_deref(), &args.options)? {
-            Some(plan) => fetch::newest(plan, destination)?,
+            Some(plan) => {
+                destination.directory = Some(plan.directory.clone());
+                fetch::newest(plan, destination)?
+            }
             None => fetch(destination, args, &mut self.may_tell, remote)?,
         };
+        destination.directory = Some(plan.directory.clone());
         remote.reach(Step::Reading);
         args.settings.inputs.put_into(&mut plan.file.node.inputs);
         let mut settings = RunDescription { from: None, ..args.settings.clone() };

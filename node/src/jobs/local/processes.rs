@@ -70,7 +70,7 @@ fn spawn(plan: &LocalPlan, folder: &std::path::Path, remote: &Remote) -> Result<
         if let Some(own) = args.own_inputs().get(index) {
             node.inputs.data.clone_from(&own.data);
         }
-        let file = RunFile { run, node, faults: plan.fault(index) };
+        let file = RunFile { faults: plan.fault(index), ..RunFile::new(run, node) };
         let run_file = folder.join(format!("{index}.toml"));
         crate::storage::file::write_atomically(&run_file, &file.render()?)?;
         let emulation = folder.join(format!("{index}.json"));

@@ -37,11 +37,7 @@ pub(super) struct Results {
 
 impl Results {
     pub(super) fn open(args: &LocalArgs, prepared: &Prepared) -> Results {
-        let file = RunFile {
-            run: prepared.manifest.clone(),
-            node: args.run.node_settings(),
-            faults: None,
-        };
+        let file = RunFile::new(prepared.manifest.clone(), args.run.node_settings());
         let keeper = Keeper {
             file,
             dataset: Arc::clone(&prepared.dataset),

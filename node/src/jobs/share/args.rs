@@ -19,11 +19,11 @@ pub(crate) struct ShareArgs {
     /// Number of nodes with which a new run starts, including this one [default: 2; 1 with --admission invited, unless members have own rows or get the code]
     #[arg(long, value_parser = clap::value_parser!(u16).range(1..=128))]
     pub members: Option<u16>,
-    /// Nodes that may join a new run: open (all, but only friends with the ticket get a vote), invited (only friends with the
-    /// ticket; others learn nothing about the run) [default: open; invited with --shards own, --with-code or --public-relays]
+    /// Nodes that may join a new run: invited (friends with the ticket or the run file; others learn nothing about the run), open
+    /// (all, but the others get no vote, and join only after the start) [default: invited]
     #[arg(long, value_parser = admission)]
     pub admission: Option<Admission>,
-    /// Number of friends that get a vote with this line
+    /// Number of friends that may join with this line
     #[arg(long, default_value_t = 8, value_parser = clap::value_parser!(u16).range(1..))]
     pub uses: u16,
     /// Time after which nobody can join with this line, such as 30m, 12h or 7d [default: never]

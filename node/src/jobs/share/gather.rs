@@ -110,6 +110,7 @@ impl Gathering {
         let settings = options.settings(Participation::default());
         let config = NetworkConfig {
             request_len_max: REQUEST_LEN_MAX,
+            upnp: settings.maps_port(self.needs_ticket),
             ..settings.network_config(None, &[], directory)?
         };
         let mut network = Network::new(Identity::load_or_create(directory)?.to_keypair(), config)?;

@@ -157,7 +157,7 @@ pub(super) fn exposure(is_private: bool, with_data: bool) -> String {
     }
     format!(
         "This run is open: anybody who can connect to a member needs no ticket to download {}the model, all gradients, \
-         and the names of columns and members. To prevent that, create a new run with --admission invited.",
+         and the names of columns and members. To prevent that, create a new run without --admission open.",
         if with_data { "your files, " } else { "" }
     )
 }

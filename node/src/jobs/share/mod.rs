@@ -224,8 +224,6 @@ fn make_run(
     code: Option<String>,
     remote: &Remote,
 ) -> Result<Option<(RunFile, bool)>> {
-    let is_exposed = args.with_code || args.options.borrows_relays == Some(true);
-    let admission = args.admission.or(is_exposed.then_some(Admission::Invited));
     let is_alone = args.admission == Some(Admission::Invited)
         && args.settings.shards != Shards::Own
         && !args.with_code;
@@ -238,7 +236,7 @@ fn make_run(
     let mut init = InitArgs {
         out: args.run.clone(),
         members: Some(members),
-        admission,
+        admission: args.admission,
         summary: Vec::new(),
         topology: None,
         rates: None,

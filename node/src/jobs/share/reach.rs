@@ -42,7 +42,11 @@ pub(crate) fn public_relays(args: &ShareArgs) -> Result<Option<bool>> {
     let has_a_way = !options.relay.is_empty() || !options.announce.is_empty() || options.only_peers;
     let is_local = !part.nat || part.listen.iter().all(|own| reach(own) == Reach::Loopback);
     let may_ask = std::io::stdin().is_terminal() && !args.run.exists() && !is_open;
-    if args.public_relays.is_some() || !may_ask || has_a_way || is_local || is_reached(part.listen)?
+    if args.public_relays.is_some()
+        || !may_ask
+        || has_a_way
+        || is_local
+        || is_reached(part.listen, part.upnp != Some(false))?
     {
         return Ok(args.public_relays);
     }
@@ -53,12 +57,13 @@ pub(crate) fn public_relays(args: &ShareArgs) -> Result<Option<bool>> {
 }
 
 /// Whether this machine has an address for friends elsewhere, or gets one from its router.
-fn is_reached(listen: Vec<Multiaddr>) -> Result<bool> {
+fn is_reached(listen: Vec<Multiaddr>, upnp: bool) -> Result<bool> {
     runtime()?.block_on(async {
         let config = NetworkConfig {
             listen: usable_here(listen),
             kad: None,
             mdns: false,
+            upnp,
             ..NetworkConfig::default()
         };
         let mut network = Network::new(Identity::generate().to_keypair(), config)?;

@@ -14,7 +14,7 @@ use crate::storage::checkpoint::write_base;
 use crate::storage::file::{newest, oldest};
 use crate::storage::identity::DirectoryLock;
 use crate::storage::log::LOG_NAME;
-use crate::storage::run_key;
+use crate::storage::{revoked, run_key};
 
 /// Makes the creator's next run. It has the project of this hash, and this admission, if these are given.
 pub(super) fn begin(
@@ -61,7 +61,9 @@ pub(super) fn begin(
         .sparse
         .as_ref()
         .map_or(run.rounds * u64::from(run.local_steps()), |sparse| sparse.steps);
+    let revoked = revoked::read(&directory)?;
     let sequel = Sequel {
+        revoked: &revoked,
         key: keys.id(),
         signer: Some(&keys),
         members: args.members.unwrap_or(founders),

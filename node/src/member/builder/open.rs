@@ -69,7 +69,7 @@ impl LoadedNode {
         let OpenLog { store, entries, source, instance } =
             open_log(directory, file, &identity, part.sync, settings.recovery)?;
         // A directory with a run file must have its ticket, also after a kill.
-        let (guest, inviter) = guest(ticket.as_ref(), directory, &file.run)?.unzip();
+        let (guest, inviter) = guest(ticket.as_ref(), directory, file)?;
         keep_files(&plan, &prepared)?;
         // The founders beside the key are those of the first run that had it.
         let kept_file = directory.join("run.toml");

@@ -1,5 +1,6 @@
 //! A visit to one node: reaching it, showing the ticket, and asking it.
 
+use std::collections::VecDeque;
 use std::time::{Duration, Instant};
 
 use anyhow::{Result, bail};
@@ -45,7 +46,8 @@ pub(super) fn visitor(identity: &Identity, config: NetworkConfig) -> Result<Netw
 pub(crate) struct Visit {
     pub(super) network: Network,
     me: NodeId,
-    guest: Option<Guest>,
+    /// What may admit this node. It shows the first one that the host has not refused.
+    guests: VecDeque<Guest>,
     addresses: Vec<Multiaddr>,
     /// The peer at the end of these addresses, once it is known. A relay on the way may be a node of another run.
     pub(super) host: Option<PeerId>,
@@ -61,7 +63,7 @@ pub(crate) struct Visit {
 
 impl Visit {
     /// Begins to call the node at these addresses. Call it inside a runtime.
-    pub(crate) fn new(addresses: &[Multiaddr], guest: Option<Guest>) -> Result<Visit> {
+    pub(crate) fn new(addresses: &[Multiaddr], guests: VecDeque<Guest>) -> Result<Visit> {
         let identity = Identity::generate();
         let is_public = has_public_relays(addresses);
         // A hole needs a port from which all calls come.
@@ -79,7 +81,7 @@ impl Visit {
         Ok(Visit {
             network,
             me: identity.node_id(),
-            guest,
+            guests,
             addresses,
             host,
             patience: duration(DEADLINES.inviter),
@@ -105,7 +107,10 @@ impl Visit {
                 );
             };
             if let Response::Refused(refusal) = self.exchange(&pass).await? {
-                bail!("{refusal}: ask the run's creator for a new ticket");
+                if self.guests.len() == 1 {
+                    bail!("{refusal}: ask the run's creator for a new ticket");
+                }
+                self.guests.pop_front();
             }
         }
         bail!("the node does not accept this ticket: ask the run's creator for a new one")
@@ -130,9 +135,9 @@ impl Visit {
         while tokio::time::timeout_at(deadline, self.network.next_event()).await.is_ok() {}
     }
 
-    /// The request that shows the ticket. Nodes of older programs do not know it.
+    /// The request that shows the ticket.
     pub(super) fn pass(&self) -> Option<Request> {
-        self.guest.as_ref().map(|guest| Request::Pass(guest.pass(&self.me)))
+        self.guests.front().map(|guest| Request::Pass(guest.pass(&self.me)))
     }
 
     pub(super) async fn exchange(&mut self, request: &Request) -> Result<Response> {
@@ -225,10 +230,8 @@ impl Visit {
         let silence = self.network.public_silence();
         let problem =
             silence.as_ref().or(self.problem.as_ref()).map_or("no answer", String::as_str);
-        let remedy = match self.guest {
-            Some(_) if !has_public_relays(&self.addresses) => {
-                "; the run may also have ended. If that member has left an open run, ask another one for `rumormill invite`"
-            }
+        let remedy = match self.guests.front() {
+            Some(_) if !has_public_relays(&self.addresses) => "; the run may also have ended",
             _ => "",
         };
         let is_public = has_public_relays(&self.addresses);

@@ -5,4 +5,4 @@ mod download;
 mod nearby;
 
 pub(crate) use asking::{REQUEST_LEN_MAX, Visit};
-pub(crate) use nearby::runs_nearby;
+pub(crate) use nearby::{Nearby, runs_nearby};

@@ -1,6 +1,6 @@
 //! The runs of the local network.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
 
 use anyhow::Result;
@@ -18,20 +18,29 @@ const SEARCH_TIME: Duration = Duration::from_secs(4);
 /// Maximum number of runs in a list.
 const RUNS_MAX: usize = 64;
 
-/// Finds the runs of the local network, each with the address of one of its nodes.
+/// What a search of the local network has found.
+#[derive(Default)]
+pub(crate) struct Nearby {
+    /// The open runs, each with the address of one of its nodes.
+    pub(crate) open: Vec<(Manifest, Multiaddr)>,
+    /// The nodes of runs by invitation. They tell nothing about their runs.
+    pub(crate) private: BTreeSet<PeerId>,
+}
+
+/// Finds the runs of the local network.
 ///
 /// # Errors
 /// The search cannot be started.
-pub(crate) async fn runs_nearby() -> Result<Vec<(Manifest, Multiaddr)>> {
+pub(crate) async fn runs_nearby() -> Result<Nearby> {
     let mut network =
         visitor(&Identity::generate(), NetworkConfig { nat: false, ..NetworkConfig::default() })?;
     let deadline = Instant::now() + SEARCH_TIME;
     let mut peer_addresses: BTreeMap<PeerId, Multiaddr> = BTreeMap::new();
-    let mut runs: Vec<(Manifest, Multiaddr)> = Vec::new();
+    let mut found = Nearby::default();
     loop {
         let left = deadline.saturating_duration_since(Instant::now());
         let Ok(event) = tokio::time::timeout(left, network.next_event()).await else {
-            return Ok(runs);
+            return Ok(found);
         };
         match event {
             NetworkEvent::Discovered { peer, addresses } if peer_addresses.len() < RUNS_MAX => {
@@ -42,11 +51,14 @@ pub(crate) async fn runs_nearby() -> Result<Vec<(Manifest, Multiaddr)>> {
                 network.request(peer, Request::Manifest.encode());
             }
             NetworkEvent::Response { result: Ok(bytes), peer, .. } => {
-                if let (Ok(Response::Manifest(manifest)), Some(address)) =
-                    (Response::decode(&bytes), peer_addresses.get(&peer))
-                    && runs.iter().all(|(known, _)| known.run_id() != manifest.run_id())
-                {
-                    runs.push((*manifest, crate::net::with_peer(address.clone(), peer)));
+                match (Response::decode(&bytes), peer_addresses.get(&peer)) {
+                    (Ok(Response::Private), _) => _ = found.private.insert(peer),
+                    (Ok(Response::Manifest(run)), Some(address))
+                        if found.open.iter().all(|(known, _)| known.run_id() != run.run_id()) =>
+                    {
+                        found.open.push((*run, crate::net::with_peer(address.clone(), peer)));
+                    }
+                    _ => {}
                 }
             }
             _ => {}

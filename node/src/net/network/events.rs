@@ -36,10 +36,12 @@ impl Network {
                 if let Some(public) = self.public.as_mut().filter(|_| !is_relayed(&address)) {
                     public.places.on_new_address(Instant::now());
                 }
+                self.update_router();
                 self.events.push_back(NetworkEvent::Listening(address));
             }
             SwarmEvent::ExpiredListenAddr { address, .. } => {
                 self.swarm.remove_external_address(&without_peer(address));
+                self.update_router();
             }
             SwarmEvent::ListenerClosed { listener_id, addresses, reason } => {
                 let public = self.public.as_mut();

@@ -78,14 +78,14 @@ impl Findings {
     fn runs(&self, other: &Findings) -> Finding {
         match (&self.run, &other.run) {
             (Some(ours), Some(theirs)) if ours != theirs => Err(format!(
-                "this machine has run {ours}, the other one {}: copy one run.toml to both, or use `rumormill join`",
+                "this machine has run {ours}, the other one {}: copy one run.toml to both, or use a ticket",
                 theirs.escape_debug()
             )),
             _ if !self.running && !other.running => {
                 Err("no node runs on either machine: start one, and compare again".into())
             }
             (Some(run), Some(_)) => Ok(format!("both machines have run {run}")),
-            _ => Ok("one machine has no run yet; `rumormill join` fetches it".into()),
+            _ => Ok("one machine has no run yet; give it run.toml or a ticket".into()),
         }
     }
 

@@ -39,6 +39,7 @@ impl Inspector<'_> {
         let name = |origin: &Origin| state.roster().id(*origin).map(name_of);
         let steps = StepCount::of(self.protocol);
         let last = self.reports.history.as_ref().and_then(|history| history.points.last());
+        let (absent_voters, voters_needed) = self.absent_voters();
         Status {
             run: self.protocol.rules().id.to_string(),
             node: name_of(&self.protocol.id()),
@@ -52,6 +53,8 @@ impl Inspector<'_> {
             counts: self.protocol.stats(),
             members: state.roster().members(),
             voters: state.voters().voting().iter().filter_map(name).collect(),
+            voters_heard: state.voters().voting().len() - absent_voters.len(),
+            voters_needed,
             tolerated: self.tolerated(),
             defense: Defense::of(self.protocol),
             spare_voters: self.spare_voters(),

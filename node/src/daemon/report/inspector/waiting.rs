@@ -33,7 +33,7 @@ impl Inspector<'_> {
     }
 
     /// The voters that are not there, and the number of voters that the run needs.
-    fn absent_voters(&self) -> (Vec<NodeId>, usize) {
+    pub(super) fn absent_voters(&self) -> (Vec<NodeId>, usize) {
         let state = self.protocol.state();
         let voting = state.voters().voting();
         let ids = voting.iter().filter_map(|origin| state.roster().id(*origin).copied());

@@ -1,0 +1,96 @@
+//! How the nodes of a run find each other without Kademlia, which would tell anybody who takes part.
+//! They ask their neighbors for addresses.
+
+use libp2p::Multiaddr;
+use rumormill::base::id::NodeId;
+use rumormill::protocol::Protocol;
+use rumormill::protocol::message::{Request, Response};
+
+use crate::daemon::peers::state::Peers;
+use crate::net::{Network, RequestId};
+use crate::storage::identity::{node_of, peer_of};
+
+/// Maximum number of nodes in an answer, and of addresses for each.
+const NODES_MAX: usize = 64;
+const ADDRESSES_MAX: usize = 8;
+
+impl Peers {
+    /// The addresses of the run's nodes, as far as this node knows them. With a graph, they are those of the `asker`'s neighbors.
+    ///
+    /// Each asker gets another order. Otherwise all would have the same few neighbors, and lose them together.
+    pub(crate) fn member_addresses(&self, protocol: &Protocol, asker: &NodeId) -> Response {
+        let is_meant = |node: &NodeId| match &protocol.manifest().graph {
+            Some(graph) => graph.share(asker, node).is_some() && self.admits(protocol, node),
+            None if protocol.is_started() => protocol.state().roster().origin(node).is_some(),
+            None => self.is_known(protocol, node),
+        };
+        let mut nodes = Vec::new();
+        for (peer, addresses) in self.book.iter().flat_map(|book| book.peers()) {
+            if let Some(node) = node_of(*peer).filter(is_meant) {
+                let addresses = addresses.iter().take(ADDRESSES_MAX).map(Multiaddr::to_vec);
+                nodes.push((node, addresses.collect()));
+            }
+        }
+        nodes.sort_by_cached_key(|(node, _)| *blake3::keyed_hash(&asker.0, &node.0).as_bytes());
+        nodes.truncate(NODES_MAX);
+        Response::Addresses(nodes)
+    }
+
+    /// Asks the neighbors where other members are, while this node has fewer than `target` links, or lacks one of its graph.
+    pub(super) fn ask_addresses(
+        &mut self,
+        protocol: &Protocol,
+        network: &mut Network,
+        target: usize,
+    ) {
+        let run = protocol.manifest();
+        let members = match protocol.is_started() {
+            true => protocol.state().roster().members(),
+            false => run.founders.count(),
+        };
+        let lacks_links = self.links.len() < target.min(members.saturating_sub(1));
+        let asked: Vec<NodeId> = match run.graph {
+            Some(_) if self.lacks_edges(protocol) => self.connected.iter().copied().collect(),
+            None if run.is_private() && lacks_links => self.links.keys().copied().collect(),
+            _ => Vec::new(),
+        };
+        for node in asked {
+            let Some(peer) = peer_of(node) else { continue };
+            self.asked_addresses.insert(node, network.request(peer, Request::Addresses.encode()));
+        }
+    }
+
+    /// Takes an answer to [`Peers::ask_addresses`]. Returns whether it is one.
+    pub(crate) fn on_addresses(
+        &mut self,
+        protocol: &Protocol,
+        network: &mut Network,
+        from: NodeId,
+        id: RequestId,
+        answer: Option<&[u8]>,
+    ) -> bool {
+        if self.asked_addresses.get(&from) != Some(&id) {
+            return false;
+        }
+        self.asked_addresses.remove(&from);
+        let Some(Ok(Response::Addresses(nodes))) = answer.map(Response::decode) else {
+            return true;
+        };
+        if !self.admits(protocol, &from) {
+            return true;
+        }
+        for (node, addresses) in nodes.into_iter().take(NODES_MAX) {
+            let is_wanted = node != protocol.id()
+                && !self.is_revoked(protocol, &node)
+                && !self.links.contains_key(&node);
+            let addresses = addresses
+                .into_iter()
+                .take(ADDRESSES_MAX)
+                .filter_map(|bytes| Multiaddr::try_from(bytes).ok());
+            if let Some(peer) = peer_of(node).filter(|_| is_wanted) {
+                self.on_discovered(protocol, network, peer, addresses.collect());
+            }
+        }
+        true
+    }
+}
