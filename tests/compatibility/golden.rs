@@ -541,6 +541,8 @@ impl Pair {
             | Request::Unfit(_)
             | Request::Names(_)
             | Request::Stage(_)
+            | Request::Revoked(_)
+            | Request::Finished(_)
             | Request::Listing { .. }
             | Request::Project { .. }
             | Request::Addresses => Response::Nothing,
