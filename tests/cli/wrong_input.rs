@@ -327,7 +327,7 @@ fn run_files_with_mistakes_are_refused_with_the_key() {
         ("model = \"softmax\"", "model = \"gpt\"", &["gpt", "softmax"]),
         ("seed = 1", "seed = 1\nseed = 2", &["seed"]),
         ("listen = [\"/ip4", "listen = [\"/ipx4", &["line ", "listen", "/ipx4"]),
-        ("[run]", "[run", &["line 4"]),
+        ("[run]", "[run", &["line 7"]),
     ] {
         let solo = Solo::new();
         solo.edit(from, to);

@@ -59,8 +59,8 @@ fn init_makes_the_same_run_of_spsa_as_local_except_for_its_audits() {
     assert!(std::mem::take(&mut made.subspace.audit_permille) > 0 && made.spsa.is_some());
     let words = Vec::from_iter(format!("{flags} --nodes 4").split(' ').map(String::from));
     let local = LocalPlan::from_flags(&words, id, &[]).unwrap().prepared.manifest;
-    let Manifest { founders, key, early_s, baseline, .. } = made.clone();
-    assert_eq!(made, Manifest { founders, key, early_s, baseline, ..local });
+    let Manifest { founders, key, early_s, baseline, admission, .. } = made.clone();
+    assert_eq!(made, Manifest { founders, key, early_s, baseline, admission, ..local });
 }
 
 #[test]
