@@ -62,6 +62,11 @@ pub(crate) fn one_line(text: &str) -> String {
     joined
 }
 
+/// A name from a file or a peer, for a place within a line. It cannot begin another line.
+pub(crate) fn inline(name: &str) -> String {
+    printable(&name.split_whitespace().collect::<Vec<_>>().join(" "))
+}
+
 /// An error and its causes, in one line. Some errors name their cause themselves. Then it is not repeated.
 pub(crate) fn message(error: &anyhow::Error) -> String {
     let mut text = error.to_string();
@@ -95,7 +100,7 @@ pub(crate) fn span(seconds: f64) -> String {
 
 /// A model's name for people. That of a regression is the value of `--model` that chooses it, such as `linear:0.01 regression`.
 pub(crate) fn model_name(name: &str) -> String {
-    let (name, _) = split_measured(name);
+    let name = inline(split_measured(name).0);
     match (name.strip_prefix("regression::"), name.strip_prefix("regression:")) {
         (Some(penalty), _) => format!("linear:{penalty} regression"),
         (_, Some(layers)) => format!("mlp:{layers} regression"),
@@ -106,8 +111,8 @@ pub(crate) fn model_name(name: &str) -> String {
 /// What a run trains. For a script or a black box, `data` names the model.
 pub(crate) fn subject(model: &str, data: &str) -> String {
     match [SCRIPT, BLACK_BOX].contains(&model) {
-        true => data.into(),
-        false => format!("{} on {data}", model_name(model)),
+        true => inline(data),
+        false => format!("{} on {}", model_name(model), inline(data)),
     }
 }
 

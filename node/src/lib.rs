@@ -91,6 +91,8 @@ pub mod loss;
 mod member;
 #[doc(hidden)]
 pub mod net;
+#[cfg(feature = "cli")]
+mod output;
 #[doc(hidden)]
 pub mod prepare;
 #[doc(hidden)]

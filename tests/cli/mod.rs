@@ -1,5 +1,6 @@
 //! What a user can do on one machine, and the answers to mistakes.
 
+mod advice;
 pub(crate) mod background;
 pub(crate) mod baselines;
 pub(crate) mod claims;
@@ -8,7 +9,9 @@ pub(crate) mod defaults;
 pub(crate) mod layers;
 pub(crate) mod local;
 pub(crate) mod manual;
+mod outputs;
 pub(crate) mod page;
+mod secrets;
 #[cfg(target_os = "linux")]
 pub(crate) mod service;
 pub(crate) mod shown;

@@ -57,3 +57,19 @@ fn the_name_of_a_file_controls_no_terminal_also_at_a_friend() {
     let raw = Vec::from_iter(shown.split('\n').filter(|line| line.contains(['\x1b', '\r'])));
     assert!(raw.is_empty() && shown.contains("rows.csv"), "{raw:?}");
 }
+
+#[test]
+fn a_new_run_has_no_line_break_in_its_name_and_a_stored_one_still_opens() {
+    let home = Home::new();
+    let init = "init --members 1 --rounds 8 --data clean.csv --model softmax";
+    assert!(home.run(&format!("{init} --name a\nforged"), 2).stderr.contains("--name"));
+    home.run(init, 0);
+    let text = std::fs::read_to_string(home.path("run.toml")).unwrap();
+    let text = text.replace("name = \"rumormill\"", "name = \"a\\nforged\"");
+    let text = text.replace("data = \"clean.csv\"", "data = \"b\\nforged\"");
+    std::fs::write(home.path("run.toml"), text).unwrap();
+    let node = format!("node {FLAGS}");
+    let all = [&node, "list", "models", "export", "eval"].map(|line| home.run(line, 0));
+    let shown: String = all.into_iter().map(|ended| ended.stdout + &ended.stderr).collect();
+    assert!(shown.contains("b forged") && !shown.contains("\nforged"), "{shown}");
+}

@@ -118,7 +118,10 @@ fn a_failed_run_says_so_and_is_not_the_default_of_predict() {
             assert!(last.contains("training has failed") && last.contains(says), "{last}");
         }
     }
-    assert!(home.run("predict --data houses.csv", 0).stderr.contains("using the model \"houses\""));
+    for line in ["predict --data houses.csv", "export"] {
+        assert!(home.run(line, 1).stderr.contains("has failed"), "{line}");
+        home.run(&format!("{line} --model houses"), 0);
+    }
     assert_eq!(home.run("models", 0).stdout.matches("FAILED").count(), 2);
     home.run("init --members 1 --data houses.csv --task regression --step 0.000001", 0);
     let ended = home.run("node --no-mdns --no-page --listen 127.0.0.1:0 --data-dir a", 6);

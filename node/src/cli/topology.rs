@@ -10,7 +10,7 @@ use rumormill_topology::format::{Format, write};
 use rumormill_topology::report::Report;
 
 use crate::description::graph::read;
-use crate::storage::file::write_atomically;
+use crate::output::{Kind, Output};
 
 /// Check, generate, convert and draw communication graphs.
 #[derive(Clone, Debug, clap::Args)]
@@ -46,6 +46,8 @@ enum TopologyCommand {
         /// Format of the output
         #[arg(long)]
         to: Option<Format>,
+        #[command(flatten)]
+        force: Force,
     },
     /// Draw a graph as SVG, edges weighted by rate
     Draw {
@@ -57,7 +59,25 @@ enum TopologyCommand {
         /// Format of the file
         #[arg(long)]
         format: Option<Format>,
+        #[command(flatten)]
+        force: Force,
     },
+}
+
+#[derive(Clone, Debug, clap::Args)]
+struct Force {
+    /// Replace a file that this command has not written. An input is never replaced
+    #[arg(long)]
+    force: bool,
+}
+
+impl Force {
+    /// An output that may be written. `input` is the graph that the command reads.
+    fn output(&self, path: &Path, kind: Kind, input: Option<&PathBuf>) -> Result<Output> {
+        let output = Output::new(path, kind).reading(input).forced(self.force);
+        output.check()?;
+        Ok(output)
+    }
 }
 
 #[derive(Clone, Debug, clap::Args)]
@@ -89,6 +109,8 @@ struct GenerateArgs {
     /// Format (default: the one of the file's suffix, otherwise petgraph)
     #[arg(long)]
     format: Option<Format>,
+    #[command(flatten)]
+    force: Force,
 }
 
 /// Runs the command.
@@ -107,20 +129,24 @@ pub(super) fn run(args: &TopologyArgs) -> Result<u8> {
             Ok(u8::from(!topology.is_connected()))
         }
         TopologyCommand::Generate(args) => make(args),
-        TopologyCommand::Convert { input, output, from, to } => {
+        TopologyCommand::Convert { input, output, from, to, force } => {
+            let output = force.output(output, Kind::Graph, Some(input))?;
             let topology = read(input, *from)?;
-            save(&topology, output, *to)?;
+            save(&topology, &output, *to)?;
             Ok(0)
         }
-        TopologyCommand::Draw { file, out, format } => {
+        TopologyCommand::Draw { file, out, format, force } => {
+            let output = force.output(out, Kind::Drawing, Some(file))?;
             let topology = read(file, *format)?;
-            write_atomically(out, svg(&topology))?;
+            output.write(svg(&topology))?;
             Ok(0)
         }
     }
 }
 
 fn make(args: &GenerateArgs) -> Result<u8> {
+    let output = args.out.as_ref().map(|out| args.force.output(out, Kind::Graph, None));
+    let output = output.transpose()?;
     let parameters = Parameters {
         rows: args.rows,
         degree: args.degree,
@@ -128,8 +154,8 @@ fn make(args: &GenerateArgs) -> Result<u8> {
         radius: args.radius,
     };
     let topology = generate(args.family, args.nodes, parameters, args.seed)?;
-    match &args.out {
-        Some(out) => save(&topology, out, args.format)?,
+    match &output {
+        Some(output) => save(&topology, output, args.format)?,
         None => {
             let format = args.format.unwrap_or(Format::PetgraphJson);
             crate::terminal::print(&write(&topology, format)?)?;
@@ -138,7 +164,8 @@ fn make(args: &GenerateArgs) -> Result<u8> {
     Ok(0)
 }
 
-fn save(topology: &Topology, path: &Path, format: Option<Format>) -> Result<()> {
+fn save(topology: &Topology, output: &Output, format: Option<Format>) -> Result<()> {
+    let path = output.path();
     let format = format.or_else(|| Format::from_path_suffix(&path.to_string_lossy()));
     let format = format.with_context(|| {
         let written = Format::ALL.iter().copied().filter(|format| format.is_written());
@@ -149,5 +176,5 @@ fn save(topology: &Topology, path: &Path, format: Option<Format>) -> Result<()> 
             known.join(", ")
         )
     })?;
-    write_atomically(path, &write(topology, format)?)
+    output.write(write(topology, format)?)
 }

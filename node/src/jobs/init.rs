@@ -3,7 +3,7 @@
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use anyhow::{Context, Result, bail};
+use anyhow::{Context, Result};
 use rumormill::base::time::Time;
 use rumormill::consensus::roster::FOUNDERS_MAX;
 use rumormill::data::listed;
@@ -20,9 +20,8 @@ use crate::description::graph::{self, Graph};
 use crate::description::{Faults, RunDescription};
 use crate::driver::{Command, Preparation, Remote, ScriptCommand};
 use crate::launch::earlier_model::with_earlier_model;
+use crate::output::RunFiles;
 use crate::script::Session;
-use crate::storage::checkpoint::write_base;
-use crate::storage::file::write_atomically;
 use crate::storage::identity::Identity;
 
 /// Write run.toml, the commented file that every node of the run needs.
@@ -50,7 +49,7 @@ pub(crate) struct InitArgs {
     /// after DADAO) [default: uniform; optimal with --method spsa]
     #[arg(long, requires = "topology")]
     pub rates: Option<RateScheme>,
-    /// Overwrite an existing file
+    /// Replace an existing file, and the key beside it. An input is never replaced
     #[arg(long)]
     pub force: bool,
     /// Allow faults to be injected into the run's nodes
@@ -139,23 +138,14 @@ impl InitArgs {
     }
 }
 
-/// Refuses to overwrite another run's file or key.
+fn run_files(args: &InitArgs) -> RunFiles {
+    let inputs = args.summary.iter().chain(&args.topology).cloned();
+    RunFiles::of_new_run(&args.out, &with_earlier_model(&args.run), inputs, args.force)
+}
+
+/// Refuses to overwrite another run's file or key, or any file of the user.
 pub(crate) fn check_out(args: &InitArgs) -> Result<()> {
-    if args.out.exists() && !args.force {
-        bail!("{} exists; --force overwrites it, --out names another file", args.out.display());
-    }
-    let key_path = crate::storage::run_key::path_of(&args.out);
-    if key_path.exists() && !args.force {
-        bail!(
-            "{} exists, the key of another run: move it away, or name another file with --out",
-            key_path.display()
-        );
-    }
-    // Founders must not wait for a run that cannot be written.
-    tempfile::tempfile_in(crate::storage::file::folder_of(&args.out)).with_context(|| {
-        format!("cannot write {}; go to a folder in which you may write", args.out.display())
-    })?;
-    Ok(())
+    run_files(args).check()
 }
 
 /// Writes the file of a new run, and this key next to it.
@@ -180,12 +170,11 @@ pub(crate) fn create(args: &InitArgs, key: &Identity) -> Result<RunFile> {
         faults: None,
     };
     file.run.check()?;
+    let files = run_files(args);
     if file.run.continues.is_some() {
-        let path = args.out.with_extension("base.safetensors");
-        file.node = file.node.with_base(&write_base(&path, &file.run, &prepared.task.base)?);
+        file.node = file.node.with_base(&files.write_base(&file.run, &prepared.task.base)?);
     }
-    write_atomically(&args.out, &file.render()?)?;
-    crate::storage::run_key::write(&args.out, key)?;
+    files.write(&file, key)?;
     Ok(file)
 }
 

@@ -21,6 +21,7 @@ use crate::daemon::report::page;
 use crate::daemon::report::terminal;
 use crate::description::roles::Attack;
 use crate::member::settings::{Discovery, Faulty, LocalRole, Pacing, Recovery, Settings};
+use crate::output::{check_data_directory, check_new_folder};
 use crate::program::python::Interpreter;
 
 /// Where people see a run while it trains.
@@ -158,6 +159,12 @@ pub(crate) struct Options {
 }
 
 impl Options {
+    /// Refuses folders in which the node would replace the user's files.
+    pub(crate) fn check_outputs(&self) -> Result<()> {
+        check_new_folder(self.export.as_deref(), "--export")?;
+        check_data_directory(self.data_dir.as_deref())
+    }
+
     /// The settings of a node whose run file has `part`.
     pub(crate) fn settings(&self, mut part: Participation) -> Settings {
         self.part.put_into(&mut part);

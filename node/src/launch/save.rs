@@ -4,7 +4,7 @@ use std::path::{Path, PathBuf};
 use std::sync::mpsc::{Receiver, channel};
 use std::sync::{Arc, OnceLock};
 
-use anyhow::{Context, Result};
+use anyhow::{Context, Result, bail};
 use rumormill::data::Dataset;
 use rumormill::model::objective::ModelSpec;
 use rumormill::run::failure::Failure;
@@ -20,9 +20,9 @@ use crate::launch::export::export_folder;
 use crate::member::directory::home;
 use crate::prepare::language::folder_bytes;
 use crate::storage::file::write_atomically;
-use crate::storage::models::{About, MODEL, RunFolder, kept};
+use crate::storage::models::{ADAPTER, About, MODEL, RunFolder, kept};
 
-/// Language models with more bytes are only exported.
+/// A language model with more bytes is kept under a name only if it would be lost otherwise.
 const KEPT_BYTES_MAX: u64 = 600_000_000;
 
 /// Says how training has failed, as the last line of a command. Returns the exit code.
@@ -63,15 +63,34 @@ pub(crate) fn kept_folder(directory: &Path) -> Option<PathBuf> {
 
 impl Keeper {
     /// Makes the folder in which the model gets its name. Returns `None` if there is no place for it.
-    pub(crate) fn new_folder(&self) -> Option<RunFolder> {
-        let folder = home().and_then(|home| RunFolder::new(&home, &self.file.run.data));
-        folder
-            .inspect_err(|error| say!("warning: the model of this run gets no name: {error:#}"))
-            .ok()
+    ///
+    /// # Errors
+    /// There is no place, and the model would be lost.
+    pub(crate) fn new_folder(&self) -> Result<Option<RunFolder>> {
+        let run = &self.file.run;
+        match home().and_then(|home| RunFolder::new(&home, &run.data, &run.run_id().to_string())) {
+            Ok(folder) => Ok(Some(folder)),
+            Err(error) if self.is_only_copy() => bail!(
+                "the model of this run could not be kept: {error:#}; name a folder for it with \
+                 --export, or set XDG_DATA_HOME to a folder in which you may write"
+            ),
+            Err(error) => {
+                say!("warning: the model of this run gets no name: {error:#}");
+                Ok(None)
+            }
+        }
     }
 
-    /// Whether the model is small enough to be kept under a name.
-    pub(crate) fn is_kept(&self) -> bool {
+    /// Whether neither a data directory nor an export will have the model. A script has it itself.
+    fn is_only_copy(&self) -> bool {
+        self.is_local && self.export.is_none() && !self.file.run.has_scripts()
+    }
+
+    /// Whether the model is kept under a name.
+    fn is_kept(&self) -> bool {
+        if self.is_only_copy() {
+            return true;
+        }
         let inputs = &self.file.node.inputs;
         let Ok(ModelSpec::Language(_)) = self.file.run.model.parse() else { return true };
         // The weights of a GGUF file would become up to eight times as large.
@@ -81,13 +100,15 @@ impl Keeper {
     }
 
     /// The folder for the model of a node: that of its last stop, or a new one. `None` if the final model has its name already.
-    pub(crate) fn folder_of_node(&self, directory: &Path) -> Option<RunFolder> {
+    pub(crate) fn folder_of_node(&self, directory: &Path) -> Result<Option<RunFolder>> {
         if directory.join(NAME_FILE).exists() {
-            return None;
+            return Ok(None);
         }
         let run = self.file.run.run_id().to_string();
-        let earlier = home().ok().and_then(|home| RunFolder::of_unfinished(&home, &run));
-        earlier.or_else(|| self.new_folder())
+        match home().ok().and_then(|home| RunFolder::of_unfinished(&home, &run)) {
+            Some(earlier) => Ok(Some(earlier)),
+            None => self.new_folder(),
+        }
     }
 
     /// For a node: writes the model when the run is finished, or when the node is stopped after some rounds.
@@ -153,6 +174,7 @@ impl Keeper {
             quality,
             ended: 0,
             number: 0,
+            run: Some(run.run_id().to_string()),
             has_failed: model.failure.is_some(),
             unfinished_run: goes_on.then(|| run.run_id().to_string()),
             held_out: (self.is_local && !has_scripts && !run.is_black_box())
@@ -193,6 +215,14 @@ impl Keeper {
                 "the agreed parameters are in {}; --from {} goes on from them",
                 path.display(),
                 folder.name()
+            );
+            return exported;
+        }
+        if !folder.path.join(MODEL).exists() {
+            let path = folder.path.join(ADAPTER);
+            say!(
+                "the adapters are kept in {}, for --adapter of `predict` and `chat`",
+                path.display()
             );
             return exported;
         }

@@ -43,16 +43,6 @@ pub(crate) fn home() -> Result<PathBuf> {
     Ok(base.join("rumormill"))
 }
 
-/// Refuses a folder of --export that exists or cannot be made, before anything is trained.
-pub(crate) fn check_new_folder(folder: Option<&Path>) -> Result<()> {
-    let Some(folder) = folder else { return Ok(()) };
-    if folder.exists() {
-        bail!("{} exists; name a new folder with --export", folder.display());
-    }
-    let created = std::fs::create_dir_all(folder).and_then(|()| std::fs::remove_dir(folder));
-    created.with_context(|| format!("--export: cannot make {}", folder.display()))
-}
-
 /// If the run continues another one, keeps its base model for this node, and for nodes that join.
 pub(crate) fn keep_base(
     file: &mut RunFile,
@@ -171,7 +161,7 @@ pub(crate) fn check_ticket(ticket: Option<&TicketLine>, manifest: &Manifest) -> 
     if !manifest.key.is_some_and(is_valid) {
         bail!(
             "this ticket is for another run, not '{}'; ask the run's creator for a new one",
-            manifest.name
+            crate::console::inline(&manifest.name)
         );
     }
     Ok(())
@@ -268,7 +258,7 @@ pub(crate) fn check_owner(
     Ok(())
 }
 
-/// Refuses a directory with the run file of another run. An unreadable run file is written again.
+/// Refuses a directory with the run file of another run. An unreadable run file is set aside.
 pub(crate) fn check_run_file(directory: &Path, file: &RunFile) -> Result<()> {
     let path = directory.join("run.toml");
     if !path.exists() {
@@ -283,8 +273,11 @@ pub(crate) fn check_run_file(directory: &Path, file: &RunFile) -> Result<()> {
             file.run.run_id()
         ),
         Err(error) => {
-            tracing::warn!("{error:#}; the file is written again");
-            std::fs::remove_file(&path).with_context(|| path.display().to_string())?;
+            // It may be the file of another program.
+            let aside = tempfile::Builder::new().prefix("run.toml.").tempfile_in(directory)?;
+            let aside = aside.into_temp_path().keep()?;
+            std::fs::rename(&path, &aside).with_context(|| path.display().to_string())?;
+            tracing::warn!("{error:#}; it is now {}, and is written again", aside.display());
         }
     }
     Ok(())

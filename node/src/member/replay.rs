@@ -2,19 +2,21 @@
 
 use std::path::Path;
 
-use anyhow::{Result, bail};
+use anyhow::{Result, anyhow, bail};
+use rumormill::base::id::RunId;
 use rumormill::base::keys::Keys;
 use rumormill::learner::Change;
 use rumormill::model::params::{State, Update};
 use rumormill::protocol::{Config, Protocol};
 
 use crate::config::run_file::RunFile;
+use crate::member::directory::checkpoints_of;
 use crate::member::rows;
 use crate::prepare::prepared::{Prepared, cores};
-use crate::storage::checkpoint::{self, CheckpointId, path_in};
+use crate::storage::checkpoint::{self, CheckpointDelta, CheckpointId, path_in};
 use crate::storage::file::newest;
 use crate::storage::identity::Identity;
-use crate::storage::log;
+use crate::storage::log::{self, Logged};
 use crate::storage::records::Records;
 use crate::storage::resume::{ModelUpdate, begins_at, resume};
 
@@ -48,17 +50,12 @@ impl Replayed {
         let prepared = rows::prepare(&mut file, directory)?;
         let keys = Keys::from_seed(Identity::load_or_any(directory)?.seed());
         let mut state = prepared.task.base.clone();
-        let kept = path_in(directory);
         let base = &prepared.task.base;
-        let mut checkpoints = Vec::new();
-        if !whole && kept.exists() {
-            checkpoints.push(checkpoint::read(&kept, run, base)?.beyond(base));
-        }
-        if let Some(first) = begins_at(&log).map(|height| checkpoint::base_path(directory, height))
-            && first.exists()
-        {
-            checkpoints.push(checkpoint::read(&first, run, base)?.beyond(base));
-        }
+        let checkpoints = if whole {
+            earliest_checkpoint(directory, &log, run, base)?
+        } else {
+            checkpoints_of(directory, &log, run, base)
+        };
         let mut waiting: Vec<Update> = Vec::new();
         let mut moves = |update: ModelUpdate| match update {
             ModelUpdate::Add(beyond) => state.add(&beyond),
@@ -90,6 +87,35 @@ impl Replayed {
         let entries = log.len();
         Ok(Replayed { file, prepared, id, state, entries, unfinished, protocol })
     }
+}
+
+/// The model from which most of the log can be replayed. A log that begins at height 0 needs none.
+fn earliest_checkpoint(
+    directory: &Path,
+    log: &[Logged],
+    run: RunId,
+    base: &State,
+) -> Result<Vec<CheckpointDelta>> {
+    let Some(height) = begins_at(log) else { return Ok(Vec::new()) };
+    let (first, last) = (checkpoint::base_path(directory, height), path_in(directory));
+    if !first.exists() {
+        return Ok(checkpoints_of(directory, log, run, base));
+    }
+    let error = match checkpoint::read(&first, run, base) {
+        Ok(checkpoint) => return Ok(vec![checkpoint.beyond(base)]),
+        Err(error) => error,
+    };
+    let remedy = match checkpoint::read(&last, run, base) {
+        Ok(last) if last.id.height >= height => {
+            "restore it from a backup, or delete it: checkpoint.safetensors is intact, and suffices \
+             for the node, `export` and `verify`"
+        }
+        _ => {
+            "restore it from a backup; if other members run, `rumormill node --rejoin` fetches \
+              their model"
+        }
+    };
+    Err(anyhow!("{error:#}; {remedy}"))
 }
 
 /// Changes that are replayed in one call.

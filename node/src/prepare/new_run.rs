@@ -105,6 +105,12 @@ impl RunDescription {
     }
 
     fn check_ranges(&self) -> Result<()> {
+        let is_break =
+            |letter: char| letter.is_control() || ['\u{2028}', '\u{2029}'].contains(&letter);
+        refuse_if(
+            self.name.contains(is_break),
+            "--name must be one line, without control characters",
+        )?;
         if self.seconds.is_some_and(|seconds| !(seconds > 0.0 && seconds.is_finite())) {
             bail!("--seconds must be positive");
         }

@@ -1,25 +1,20 @@
 //! Which files of a folder are offered to friends, and which never are.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::io::Read;
 use std::path::{Component, Path, PathBuf};
 
 use anyhow::{Context, Result, ensure};
 
 use super::listing::{Entry, FILES_MAX, FORBIDDEN_FOLDERS, LACKING_MAX, Listing, is_plain};
-use crate::storage::identity;
+use super::secrets::{is_run_file, is_secret_name};
+use crate::storage::{identity, log};
 use crate::system::is_executable;
-
-/// Files and folders with these names hold secrets. A star stands for any text.
-const SECRET: &str = ".env .env.* *.env .envrc *.key *.pem *.p12 *.pfx id_rsa* id_dsa* id_ecdsa* id_ed25519* .ssh .gnupg .aws .netrc \
-    .pypirc .npmrc .git-credentials kaggle.json credentials*.json";
-
-/// A private key has this text near its beginning, after its kind.
-const KEY_MARK: &[u8] = b" PRIVATE KEY-----\n";
-const KEY_MARK_WITHIN: u64 = 128;
 
 /// A folder with one of these is a virtual environment.
 const ENVIRONMENT_MARKS: [&str; 2] = ["pyvenv.cfg", "conda-meta"];
+
+/// A folder with one of these is a node's data directory.
+const NODE_MARKS: [&str; 2] = [identity::FILE_NAME, log::LOG_NAME];
 
 /// Why something is never sent.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, derive_more::Display)]
@@ -30,8 +25,10 @@ pub(crate) enum Why {
     NoTarget,
     #[display("a virtual environment, or a folder of git or Python")]
     OfTools,
-    #[display("may be secret")]
+    #[display("files of this name hold secrets; rename it if it has none")]
     Secret,
+    #[display("a run file, which admits its holder")]
+    RunFile,
     #[display("a node's data directory")]
     OfNode,
     #[display("its name is not UTF-8; rename it")]
@@ -64,23 +61,6 @@ fn listed(path: &Path) -> String {
 fn is_annexed(real: &Path) -> bool {
     let in_git = Vec::from_iter(real.iter().skip_while(|name| *name != ".git"));
     in_git.windows(2).any(|names| names == ["annex", "objects"]) && real.is_file()
-}
-
-fn is_secret(name: &str) -> bool {
-    let name = name.to_ascii_lowercase();
-    SECRET.split_whitespace().any(|pattern| match pattern.split_once('*') {
-        Some((start, end)) => name.starts_with(start) && name.ends_with(end),
-        None => name == pattern,
-    })
-}
-
-fn has_private_key(path: &Path) -> bool {
-    let mut start = Vec::new();
-    // A file that cannot be read is reported when it is hashed.
-    let _ = std::fs::File::open(path)
-        .and_then(|file| file.take(KEY_MARK_WITHIN).read_to_end(&mut start));
-    start.retain(|byte| *byte != b'\r');
-    start.windows(KEY_MARK.len()).any(|text| text == KEY_MARK)
 }
 
 impl Choice {
@@ -127,6 +107,14 @@ impl Choice {
         self.add(&inner.context(
             "only what lies in this folder is sent; move it here, and name it without `..`",
         )?)
+    }
+
+    /// Takes back a file, or all files of a folder.
+    pub(crate) fn exclude(&mut self, path: &str) {
+        let stays = |name: &String| !Path::new(name).starts_with(path);
+        self.files.retain(|name, _| stays(name));
+        self.folders.retain(stays);
+        self.withheld.retain(|name, _| stays(name));
     }
 
     /// Adds the files that git tracks. A tracked link may lead to others, which git may even ignore. Those become `unsure`.
@@ -184,7 +172,8 @@ impl Choice {
 
     /// The list of these files, without hashes yet. Friends are told what is withheld, except for the names of secrets.
     pub(crate) fn into_listing(self, command: Vec<String>) -> Listing {
-        let is_told = |why: &Why| ![Why::Secret, Why::OfNode, Why::OfTools].contains(why);
+        let is_told =
+            |why: &Why| ![Why::Secret, Why::RunFile, Why::OfNode, Why::OfTools].contains(why);
         let lacking = self.withheld.iter().filter(|(_, why)| is_told(why)).take(LACKING_MAX);
         Listing {
             command,
@@ -247,10 +236,11 @@ impl Choice {
         let is_of_tools = names().any(|name| FORBIDDEN_FOLDERS.contains(&&*name));
         if is_of_tools || ENVIRONMENT_MARKS.into_iter().any(is_in) {
             Some(Why::OfTools)
-        } else if names().any(|name| is_secret(&name)) || (real.is_file() && has_private_key(real))
-        {
+        } else if names().any(|name| is_secret_name(&name)) {
             Some(Why::Secret)
-        } else if is_in(identity::FILE_NAME) || self.root.join(identity::FILE_NAME).is_file() {
+        } else if real.is_file() && is_run_file(real) {
+            Some(Why::RunFile)
+        } else if NODE_MARKS.into_iter().any(|mark| is_in(mark) || self.root.join(mark).is_file()) {
             Some(Why::OfNode)
         } else if path.to_str().is_none() {
             Some(Why::NotText)
@@ -279,7 +269,7 @@ mod tests {
             std::fs::create_dir_all(root.join(name).parent().unwrap()).unwrap();
             std::fs::write(root.join(name), "text").unwrap();
         }
-        std::fs::write(root.join("deploy"), [b"-----BEGIN MADE UP", KEY_MARK].concat()).unwrap();
+        std::fs::write(root.join("deploy"), "[run]\nbase_hash = \"00\"").unwrap();
         let links = [
             ("out", "../outside"),
             ("settings", ".env"),

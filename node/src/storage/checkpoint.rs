@@ -125,9 +125,7 @@ pub fn read(path: &Path, run: RunId, base: &State) -> Result<Checkpoint> {
 pub fn decode(file: impl Read + Seek, run: RunId, layout: &Layout) -> Result<Checkpoint> {
     let mut file = TensorsFile::open(file).map_err(|error| match error {
         TensorsError::Read(error) => anyhow::Error::new(error),
-        damaged => {
-            anyhow::Error::new(damaged).context("the checkpoint is damaged; use another copy")
-        }
+        damaged => anyhow::Error::new(damaged).context("the checkpoint is damaged"),
     })?;
     let entry = |key: &str| {
         let value = file.about(key).map(str::to_owned);
@@ -170,7 +168,7 @@ pub fn decode(file: impl Read + Seek, run: RunId, layout: &Layout) -> Result<Che
     let found = hex::encode(state.hash());
     ensure!(
         said == found,
-        "it says that its state has hash {said}, but it has {found}: the file is damaged; delete it"
+        "it says that its state has hash {said}, but it has {found}: the file is damaged"
     );
     Ok(Checkpoint { id: CheckpointId { run, height, round, chain }, state })
 }

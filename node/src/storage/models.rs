@@ -1,23 +1,24 @@
 //! The models of finished runs. Each run has a folder of its own, with its model, its curve and its numbers.
 //!
 //! `local` leads to the folder of the last run. Older programs had only this one.
+//! Only `rumormill models rm` removes a model.
 
 use std::io;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use anyhow::{Context, Result, bail};
-use rumormill::model::objective::BLACK_BOX;
+use bytesize::ByteSize;
 use serde::{Deserialize, Serialize};
+use walkdir::WalkDir;
 
 use crate::storage::file::write_atomically;
 use crate::storage::identity::{DirectoryLock, LOCK_FILE_NAME, LockError};
 
-/// Number of trained models that are kept. As many results of black boxes are kept beside them.
-const RUNS_MAX: usize = 100;
-
-/// What the files of each kind may need together, in bytes. The newest run always stays.
-const BYTES_MAX: u64 = 2 << 30;
+/// The user is told what the models need after each run beyond these bytes, and whenever their
+/// number is a multiple of this one.
+const TOLD_BYTES: u64 = 2 << 30;
+const TOLD_COUNT: usize = 100;
 
 /// Maximum time for which another program's start is awaited.
 const START_WAIT: Duration = Duration::from_secs(5);
@@ -25,11 +26,41 @@ const START_WAIT: Duration = Duration::from_secs(5);
 /// The file of a model.
 pub const MODEL: &str = "model.safetensors";
 
+/// The folder of a language model's adapters. For a GGUF file, they are the whole result.
+pub(crate) const ADAPTER: &str = "adapter";
+
+/// The file that says where a run was started. Older programs wrote none.
+const START: &str = "start.json";
+
 /// The file that says what a run has made. A run that was killed has none.
 const ABOUT: &str = "about.json";
 
 /// The file with the settings and the verdict of a local run that had faults.
 pub(crate) const EXPERIMENT: &str = "experiment.json";
+
+/// The files beside a model that are about its run.
+const RECORDS: [&str; 7] =
+    [ABOUT, START, EXPERIMENT, LOCK_FILE_NAME, "metrics.jsonl", "graph.json", "comparison.svg"];
+
+/// What is known of a run before it has a model.
+#[derive(Serialize, Deserialize)]
+struct Start {
+    /// The working directory of its command.
+    folder: PathBuf,
+    /// The identity of the run.
+    run: String,
+}
+
+impl Start {
+    fn read(run_folder: &Path) -> Option<Start> {
+        serde_json::from_slice(&std::fs::read(run_folder.join(START)).ok()?).ok()
+    }
+
+    fn write(run_folder: &Path, run: &str) -> Result<()> {
+        let start = Start { folder: std::env::current_dir()?, run: run.into() };
+        write_atomically(&run_folder.join(START), serde_json::to_vec(&start)?)
+    }
+}
 
 /// What a run has made.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
@@ -45,6 +76,9 @@ pub struct About {
     /// Counts the runs in the order in which they ended, because a clock can be wrong. Those of older programs have 0.
     #[serde(default)]
     pub number: u64,
+    /// The identity of the run. Older programs did not note it.
+    #[serde(default)]
+    pub run: Option<String>,
     /// Whether training has failed. Then the model is used only if it is named.
     #[serde(default)]
     pub has_failed: bool,
@@ -73,11 +107,11 @@ pub struct RunFolder {
 }
 
 impl RunFolder {
-    /// A new folder for a run on these data. What killed runs have left is removed.
+    /// A new folder for the run with this identity, on these data. What killed runs have left is removed.
     ///
     /// # Errors
     /// The system refused.
-    pub fn new(home: &Path, data: &str) -> Result<RunFolder> {
+    pub fn new(home: &Path, data: &str, run: &str) -> Result<RunFolder> {
         let all = home.join("models");
         // Another program that starts now could take the new folder for that of a killed run.
         let started = Instant::now();
@@ -110,6 +144,8 @@ impl RunFolder {
         }
         let path = all.join(name);
         let lock = DirectoryLock::acquire(&path)?;
+        // Without this file, the user must name the model.
+        let _ = Start::write(&path, run);
         link(&path, &home.join("local"));
         Ok(RunFolder { path, _lock: lock })
     }
@@ -148,19 +184,22 @@ impl RunFolder {
         Ok(std::fs::remove_dir(unfinished)?)
     }
 
-    /// Notes that the run has ended. The oldest runs are removed if there are too many now.
+    /// Notes that the run has ended. Now and then, the user is told what all models need.
     ///
     /// # Errors
     /// The system refused.
     pub fn finish(&self, about: About) -> Result<()> {
-        let last = self.path.parent().and_then(|all| ended(all).into_iter().next());
-        let number = last.map_or(0, |last| last.about.number).saturating_add(1);
+        let earlier = self.path.parent().map(ended).unwrap_or_default();
+        let number = earlier.first().map_or(0, |last| last.about.number).saturating_add(1);
         let ended = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_secs();
         write_atomically(
             &self.path.join(ABOUT),
             serde_json::to_vec(&About { ended, number, ..about })?,
         )?;
-        self.path.parent().into_iter().for_each(remove_old);
+        let all = self.path.parent().map(with_model).unwrap_or_default();
+        if all.len().max(1).is_multiple_of(TOLD_COUNT) || bytes_of(&all) > TOLD_BYTES {
+            say!("{}", space_of(&all));
+        }
         Ok(())
     }
 }
@@ -177,6 +216,21 @@ pub struct KeptModel {
 }
 
 impl KeptModel {
+    /// Whether its run was started in this folder.
+    pub(crate) fn is_from(&self, folder: &Path) -> bool {
+        Start::read(&self.path).is_some_and(|start| start.folder == folder)
+    }
+
+    /// When its run ended, by the clock of the disk.
+    pub(crate) fn written(&self) -> Option<SystemTime> {
+        modified(&self.path.join(ABOUT))
+    }
+
+    /// Whether it is a folder for `transformers`, or has the adapters of such a model.
+    pub(crate) fn is_language_model(&self) -> bool {
+        ["config.json", ADAPTER].iter().any(|name| self.path.join(name).exists())
+    }
+
     /// The faults that were injected into its run, in the form of `--faulty`.
     pub fn faults(&self) -> Option<String> {
         let bytes = std::fs::read(self.path.join(EXPERIMENT)).ok()?;
@@ -193,15 +247,65 @@ impl KeptModel {
 /// The runs that have ended and kept a model, the newest first.
 pub fn kept(home: &Path) -> Vec<KeptModel> {
     adopt(home, &home.join("models"));
-    let all = ended(&home.join("models"));
-    all.into_iter().filter(|run| run.path.join(MODEL).is_file()).collect()
+    with_model(&home.join("models"))
 }
 
-/// The name of the last run, if it has ended without a model: it was killed, the disk was full, or its model was too large.
-pub fn last_without_model(home: &Path) -> Option<String> {
-    let last = std::fs::read_link(home.join("local")).ok().filter(|path| path.is_dir())?;
-    let is_whole = [MODEL, ABOUT].iter().all(|name| last.join(name).exists());
-    (!is_whole && DirectoryLock::acquire(&last).is_ok()).then(|| name_of(&last))
+fn with_model(all: &Path) -> Vec<KeptModel> {
+    ended(all).into_iter().filter(|run| has_model(&run.path)).collect()
+}
+
+fn has_model(run_folder: &Path) -> bool {
+    [MODEL, ADAPTER].iter().any(|name| run_folder.join(name).exists())
+}
+
+/// Whether a file in a run's folder is a part of its model.
+pub(crate) fn is_of_model(file: &Path) -> bool {
+    !RECORDS.iter().any(|name| file.ends_with(name))
+}
+
+fn bytes_of(models: &[KeptModel]) -> u64 {
+    models.iter().map(|model| model.bytes).sum()
+}
+
+/// A line that says what these models need, and how to free that space.
+pub(crate) fn space_of(models: &[KeptModel]) -> String {
+    let subject = match models.len() {
+        1 => "the kept model needs".into(),
+        count => format!("the {count} kept models need"),
+    };
+    let bytes = ByteSize(bytes_of(models)).display().si();
+    format!("{subject} {bytes}; `rumormill models rm NAME` removes one")
+}
+
+/// A run that has ended without a model: it was killed, the disk was full, or its large model was
+/// only exported.
+pub(crate) struct RunWithoutModel {
+    /// The name that its model would have had.
+    pub(crate) name: String,
+    /// The identity of the run.
+    pub(crate) run: String,
+    /// When it ended, or else when it was started.
+    pub(crate) time: SystemTime,
+}
+
+/// The last run that was started in a folder and has ended without a model.
+pub(crate) fn last_without_model(home: &Path, folder: &Path) -> Option<RunWithoutModel> {
+    let without_model = |path: PathBuf| {
+        if has_model(&path) && path.join(ABOUT).exists() {
+            return None;
+        }
+        let start = Start::read(&path).filter(|start| start.folder == folder)?;
+        // A run that goes on holds the lock.
+        DirectoryLock::acquire(&path).ok()?;
+        let time = modified(&path.join(ABOUT)).or_else(|| modified(&path.join(START)))?;
+        Some(RunWithoutModel { name: name_of(&path), run: start.run, time })
+    };
+    let entries = home.join("models").read_dir().ok()?.flatten();
+    entries.filter_map(|entry| without_model(entry.path())).max_by_key(|run| run.time)
+}
+
+fn modified(file: &Path) -> Option<SystemTime> {
+    file.metadata().ok()?.modified().ok()
 }
 
 /// Removes the models with these names.
@@ -227,52 +331,37 @@ fn ended(all: &Path) -> Vec<KeptModel> {
     let folders = std::fs::read_dir(all).into_iter().flatten().flatten();
     let about = |path: &Path| serde_json::from_slice(&std::fs::read(path.join(ABOUT)).ok()?).ok();
     let run = |path: PathBuf| {
-        let files = std::fs::read_dir(&path).into_iter().flatten().flatten();
+        let entries = WalkDir::new(&path).into_iter().flatten();
+        let files = entries.filter(|entry| entry.file_type().is_file());
         let bytes = files.filter_map(|file| Some(file.metadata().ok()?.len())).sum();
         Some(KeptModel { about: about(&path)?, bytes, path })
     };
     let mut runs: Vec<KeptModel> = folders.filter_map(|folder| run(folder.path())).collect();
     // Several runs may end within a second.
-    let written =
-        |run: &KeptModel| run.path.join(ABOUT).metadata().and_then(|file| file.modified()).ok();
     runs.sort_by_cached_key(|run| {
-        std::cmp::Reverse((run.about.number, run.about.ended, written(run), run.name()))
+        std::cmp::Reverse((run.about.number, run.about.ended, run.written(), run.name()))
     });
     runs
 }
 
 /// Removes folders of runs that were killed. One that stays is tried again next time.
+///
+/// Those of other working directories stay, because commands there must know that their last run
+/// left no model.
 fn remove_killed(all: &Path) {
     let folders = std::fs::read_dir(all).into_iter().flatten().flatten().map(|entry| entry.path());
+    let here = std::env::current_dir().unwrap_or_default();
+    let is_elsewhere = |start: Start| start.folder != here && start.folder.exists();
     let is_dead = |path: &PathBuf| {
         let has = |name| path.join(name).exists();
         // Without a lock, people have made it.
-        has(LOCK_FILE_NAME) && !has(ABOUT) && !has(MODEL) && DirectoryLock::acquire(path).is_ok()
+        has(LOCK_FILE_NAME)
+            && !has(ABOUT)
+            && !has_model(path)
+            && !Start::read(path).is_some_and(is_elsewhere)
+            && DirectoryLock::acquire(path).is_ok()
     };
     folders.filter(is_dead).for_each(|path| drop(std::fs::remove_dir_all(path)));
-}
-
-/// Removes the oldest runs beyond the limits. Black boxes count apart, because a loop can minimize
-/// hundreds of them in minutes, and that must not delete a trained model.
-fn remove_old(all: &Path) {
-    let (black_boxes, trained) =
-        ended(all).into_iter().partition(|run| run.about.model == BLACK_BOX);
-    remove_beyond_limits(black_boxes);
-    remove_beyond_limits(trained);
-}
-
-/// Removes the last of these runs, which are ordered from the newest to the oldest.
-fn remove_beyond_limits(runs: Vec<KeptModel>) {
-    let mut bytes = 0;
-    for (number, run) in runs.into_iter().enumerate() {
-        bytes += run.bytes;
-        let is_beyond = number >= RUNS_MAX || (number > 0 && bytes > BYTES_MAX);
-        // A node that goes on holds the lock.
-        if is_beyond && DirectoryLock::acquire(&run.path).is_ok() {
-            say!("there are too many models, so the old one {:?} is removed", run.name());
-            let _ = std::fs::remove_dir_all(run.path);
-        }
-    }
 }
 
 /// Takes over the folder of the last run of an older program.
@@ -311,13 +400,9 @@ mod tests {
     use super::*;
 
     fn ended_run(home: &Path, data: &str) -> String {
-        ended_run_of(home, data, "softmax")
-    }
-
-    fn ended_run_of(home: &Path, data: &str, model: &str) -> String {
-        let run = RunFolder::new(home, data).unwrap();
+        let run = RunFolder::new(home, data, "run").unwrap();
         std::fs::write(run.path.join(MODEL), "model").unwrap();
-        run.finish(About { data: data.into(), model: model.into(), ..About::default() }).unwrap();
+        run.finish(About { data: data.into(), ..About::default() }).unwrap();
         run.name()
     }
 
@@ -339,17 +424,18 @@ mod tests {
     }
 
     #[test]
-    fn black_boxes_push_out_only_black_boxes() {
+    fn no_number_and_no_size_of_later_models_removes_an_earlier_one() {
         let home = tempfile::tempdir().unwrap();
         let home = home.path();
-        let trained = ended_run(home, "digits");
-        let oldest_box = ended_run_of(home, "oldest", BLACK_BOX);
-        for _ in 0..RUNS_MAX {
-            ended_run_of(home, "function", BLACK_BOX);
+        let thesis = ended_run(home, "thesis");
+        let large = home.join("models").join(ended_run(home, "large"));
+        std::fs::File::create(large.join(MODEL)).unwrap().set_len(3_000_000_000).unwrap();
+        for _ in 0..TOLD_COUNT {
+            ended_run(home, "trial");
         }
-        let names = Vec::from_iter(kept(home).iter().map(KeptModel::name));
-        assert_eq!(names.len(), RUNS_MAX + 1);
-        assert!(names.contains(&trained) && !names.contains(&oldest_box), "{names:?}");
+        let all = kept(home);
+        assert_eq!(all.last().unwrap().name(), thesis);
+        assert!(space_of(&all).starts_with("the 102 kept models need 3.0 GB"));
     }
 
     #[test]
@@ -366,10 +452,10 @@ mod tests {
     fn killed_runs_leave_nothing_and_running_ones_stay() {
         let home = tempfile::tempdir().unwrap();
         let home = home.path();
-        drop(RunFolder::new(home, "killed.csv").unwrap());
+        drop(RunFolder::new(home, "killed.csv", "run").unwrap());
         std::fs::create_dir(home.join("models/own")).unwrap();
-        let running = RunFolder::new(home, "running.csv").unwrap();
-        let next = RunFolder::new(home, "running.csv").unwrap();
+        let running = RunFolder::new(home, "running.csv", "run").unwrap();
+        let next = RunFolder::new(home, "running.csv", "run").unwrap();
         assert!(!home.join("models/killed").exists() && running.path.exists());
         assert!(home.join("models/own").exists(), "somebody has made it by hand");
         assert_eq!(next.name(), "running-2");

@@ -180,7 +180,8 @@ impl StudyArgs {
 
     /// The flags that decide the results, except for those that name the graph.
     pub(super) fn deciding_flags(&self) -> Vec<String> {
-        const OTHERS: [&str; 11] = [
+        const OTHERS: [&str; 12] = [
+            "force",
             "functions",
             "program_timeout",
             "out",

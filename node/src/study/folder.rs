@@ -9,8 +9,11 @@ use std::path::{Path, PathBuf};
 use anyhow::{Context, Result};
 use serde::{Deserialize, Serialize};
 
+use super::args::StudyArgs;
 use super::trial::Results;
 use crate::console::refuse_if;
+use crate::jobs::local::args::LocalArgs;
+use crate::output::{Kind, Output};
 use crate::storage::file::write_atomically;
 use crate::verdict::outcome::Outcome;
 
@@ -67,6 +70,18 @@ pub(super) struct Folder {
     pub(super) path: PathBuf,
     /// The command that repeats the study, from the same working directory.
     pub(super) command: String,
+    /// The flags that name the study's inputs.
+    flags: LocalArgs,
+}
+
+/// Whether a study writes its report, a table or a plot under this name.
+fn is_result(name: &str) -> bool {
+    let Some((stem, suffix)) = name.split_once('.') else { return false };
+    let stem = stem.trim_end_matches(|letter: char| letter == '-' || letter.is_ascii_digit());
+    matches!(
+        (stem, suffix),
+        ("report", "html") | ("runs" | "curves", "csv") | ("graph" | "curves" | "attacks", "svg")
+    )
 }
 
 fn settings_in(path: &Path) -> Option<Settings> {
@@ -104,7 +119,8 @@ fn still_valid(path: &Path, settings: &Settings) -> Results {
 impl Folder {
     /// Opens the folder of `--out`, or a default one. Also returns the runs that an interrupted
     /// study has left there.
-    pub(super) fn open(named: Option<&Path>, settings: &Settings) -> Result<(Folder, Results)> {
+    pub(super) fn open(args: &StudyArgs, settings: &Settings) -> Result<(Folder, Results)> {
+        let named = args.out.as_deref();
         let mut path = named.unwrap_or(Path::new("study")).to_owned();
         let mut number = 1;
         while let Some(obstacle) = obstacle(&path, settings) {
@@ -133,14 +149,28 @@ impl Folder {
                 "# A script has called rumormill.study. Run that script again; it starts this:\n# ",
             );
         }
-        let folder = Folder { path, command };
+        let folder = Folder { path, command, flags: LocalArgs::clone(&args.local) };
+        for entry in folder.path.read_dir()?.flatten() {
+            if let Some(name) = entry.file_name().to_str().filter(|name| is_result(name)) {
+                folder.output(name).check()?;
+            }
+        }
         folder.write(JOURNAL, journal)?;
         folder.write(SETTINGS, serde_json::to_vec_pretty(settings)?)?;
-        folder.write(GRAPH, &settings.graph)?;
+        // The command that repeats the study reads this file.
+        if !folder.path.join(GRAPH).exists() {
+            folder.write(GRAPH, &settings.graph)?;
+        }
         folder.write("command.txt", format!("{}\n", folder.command))?;
         Ok((folder, results))
     }
 
+    /// The report, a table or a plot. The user may have edited it since an earlier study.
+    fn output(&self, name: &str) -> Output {
+        self.flags.output(&self.path.join(name), Kind::Study)
+    }
+
+    /// Writes one of the files from which the study goes on.
     fn write(&self, name: &str, bytes: impl AsRef<[u8]>) -> Result<()> {
         write_atomically(&self.path.join(name), bytes)
     }
@@ -157,7 +187,7 @@ impl Folder {
     /// Writes the table, the report and the plots. Those of a finished study are replaced only by whole ones.
     pub(super) fn conclude(&self, files: &[(String, Vec<u8>)], is_finished: bool) -> Result<()> {
         if is_finished || !is_complete(&self.path) {
-            files.iter().try_for_each(|(name, bytes)| self.write(name, bytes))?;
+            files.iter().try_for_each(|(name, bytes)| self.output(name).write(bytes))?;
         }
         if is_finished {
             fs::rename(self.path.join(JOURNAL), self.path.join(ALL_RUNS))

@@ -67,7 +67,7 @@ impl Command for Study {
 /// Runs the study, and returns the exit code. The finished runs are written however it ends.
 fn conduct(runner: &Runner, design: &Design) -> Result<u8> {
     let args = &runner.args;
-    let (folder, mut results) = Folder::open(args.out.as_deref(), &settings(runner, design)?)?;
+    let (folder, mut results) = Folder::open(args, &settings(runner, design)?)?;
     let description = description(runner)?;
     say!("{description}");
     if let [variant] = design.variants[..] {

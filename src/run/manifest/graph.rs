@@ -13,6 +13,10 @@ use crate::base::id::NodeId;
 /// The most bytes of a node's name.
 pub const NODE_NAME_LEN_MAX: usize = 64;
 
+/// The lowest rate at which an edge connects its ends. With the rates of a file, that is one
+/// exchange in about three hours.
+const RATE_MIN: f32 = 1e-4;
+
 /// Which founders are neighbors, and how often each edge exchanges.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
@@ -131,6 +135,20 @@ impl Manifest {
             "needs a positive exchanges_per_round"
         );
         require!(graph.reached(0, |_| true).len() == nodes, "graph", "must be connected");
+        let mut live = graph.clone();
+        live.edges.retain(|(_, _, share)| *share >= RATE_MIN);
+        let reached = live.reached(0, |_| true);
+        let is_cut = |(a, b, _): &&(u8, u8, f32)| {
+            reached.contains(&usize::from(*a)) != reached.contains(&usize::from(*b))
+        };
+        if let Some((a, b, share)) = graph.edges.iter().find(is_cut) {
+            let [a, b] = [a, b].map(|place| &graph.names[usize::from(*place)]);
+            let problem = format!(
+                "needs the edge between {a:?} and {b:?}, but its rate of {share:e} is too low for any \
+                 exchange; give it at least {RATE_MIN}"
+            );
+            return Err(ManifestError { field: "graph", problem });
+        }
         Ok(())
     }
 }
@@ -178,7 +196,10 @@ mod tests {
                 .check()
         };
         assert_eq!(check(|_| {}), Ok(()));
-        let changes: [fn(&mut Graph); 7] = [
+        assert_eq!(check(|graph| graph.edges.push((0, 3, 0.0))), Ok(()));
+        let changes: [fn(&mut Graph); 9] = [
+            |graph| graph.edges[1].2 = 0.0,
+            |graph| graph.edges[1].2 = 1e-44,
             |graph| graph.names.clear(),
             |graph| graph.names[0] = "oak".into(),
             |graph| graph.edges.truncate(2),

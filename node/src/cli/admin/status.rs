@@ -48,6 +48,7 @@ pub(crate) fn run(args: &StatusArgs) -> Result<u8> {
         Ok(Answer::Status(status)) => report(args.json, &status, &status.to_text()),
         Ok(Answer::Refused { reason }) => anyhow::bail!("{reason}"),
         Ok(_) => anyhow::bail!("the node sent no status; it may have another version"),
+        Err(error) if error.is::<control::Unanswered>() => Err(error),
         Err(error) => {
             let wait = wait_of_command(&directory);
             last_status(&directory, wait.as_ref(), args.json).map_err(|cause| match wait {

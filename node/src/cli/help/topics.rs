@@ -92,7 +92,7 @@ const MODELS: &[Topic] = &[
         ..topic("predict", "Apply a trained model to new rows", &["--data new.csv"])
     },
     topic("eval", "Evaluate a model on held-out rows", &["--data-dir a --data test.csv"]),
-    topic("export", "Write a node's model for PyTorch or ONNX", &["--data-dir a"]),
+    topic("export", "Write a model for PyTorch or ONNX", &["", "--data-dir a --format onnx"]),
     topic("models", "List or remove the models of earlier runs", &["", "rm digits"]),
     Topic {
         usual: "adapter system temperature",
@@ -202,7 +202,7 @@ pub(super) const FLAG_GROUPS: [(&str, &str); 11] = [
         "Byzantine members",
         "faulty python attack-timeout baseline lab selection window audits tolerate",
     ),
-    ("Output", "export trace json page no-page ui tensorboard"),
+    ("Output", "export trace force json page no-page ui tensorboard"),
     ("Limits", "timeout up-limit traffic-per-month writes-per-day"),
     ("Storage and recovery", "data-dir stay retain-heights sync catch-up alone repair rejoin"),
     ("Black boxes", "minimize sigma evaluations workers call-timeout"),

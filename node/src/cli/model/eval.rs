@@ -6,16 +6,14 @@ use anyhow::{Context, Result, bail, ensure};
 use rumormill::data::source::DataFormat;
 use rumormill::model::objective::{BLACK_BOX, Objective, Scratch, Split};
 
-use crate::cli::model::models::description;
+use crate::cli::model::models::{announce_kept, kept_by_name};
 use crate::cli::model::source::{ModelSource, model};
-use crate::cli::which_run::fitting;
+use crate::cli::which_run::LastRun;
 use crate::config::busy::busy;
+use crate::console::inline;
 use crate::daemon::compute::FinalModel;
 use crate::launch::export::describe;
-use crate::member::directory::home;
-use crate::storage::file::newest;
-use crate::storage::log::LOG_NAME;
-use crate::storage::models::{self, HeldOut, KeptModel, MODEL};
+use crate::storage::models::{HeldOut, KeptModel};
 use crate::terminal::report;
 
 const NO_ROWS: &str = "a black box has no rows to measure on; `rumormill models` shows the value at which its run ended";
@@ -25,7 +23,7 @@ const NO_ROWS: &str = "a black box has no rows to measure on; `rumormill models`
 pub(crate) struct EvalArgs {
     #[command(flatten)]
     source: ModelSource,
-    /// Show what a local run measured at its end, by the name in `rumormill models` (default: the last one, unless a node ran later)
+    /// Show what a local run measured at its end, by the name in `rumormill models` (default: the last run that was started in this folder)
     #[arg(long, value_name = "NAME", conflicts_with_all = ["checkpoint", "data", "program"])]
     model: Option<String>,
     /// Other data. If the run's data are a .csv or .libsvm file: such a file, of which all rows are used. Otherwise: a
@@ -48,9 +46,9 @@ pub(crate) fn run(args: &EvalArgs) -> Result<u8> {
     if let Some(kept) = kept_model(args)? {
         ensure!(kept.about.model != BLACK_BOX, NO_ROWS);
         let held_out = kept.about.held_out.as_ref().with_context(|| {
-            format!("{:?} is no model of a local run; name its node's --data-dir, or use `rumormill predict`", kept.name())
+            format!("{:?} was not measured on held-out rows when it was kept; name its node's --data-dir, or use `rumormill predict`", kept.name())
         })?;
-        say!("using the model {:?} ({})", kept.name(), description(&kept));
+        announce_kept(&kept);
         return report(args.json, &held_out.object, &held_out.text);
     }
     let (mut file, mut prepared, id, state) = model(&args.source)?;
@@ -68,7 +66,11 @@ pub(crate) fn run(args: &EvalArgs) -> Result<u8> {
     let (name, evaluation, judged) = match &args.data {
         None => {
             let held_out = judge(&**prepared.task.objective()?);
-            (format!("held-out rows of {}", file.run.data), held_out, Arc::clone(&prepared.dataset))
+            (
+                format!("held-out rows of {}", inline(&file.run.data)),
+                held_out,
+                Arc::clone(&prepared.dataset),
+            )
         }
         Some(data) => {
             let dataset = file.other_data(data, args.format)?;
@@ -103,19 +105,14 @@ pub(crate) fn run(args: &EvalArgs) -> Result<u8> {
 /// The kept model that is meant, unless it is the model of a data directory.
 fn kept_model(args: &EvalArgs) -> Result<Option<KeptModel>> {
     if let Some(name) = &args.model {
-        let found = models::kept(&home()?).into_iter().find(|kept| kept.name() == *name);
-        return found
-            .map(Some)
-            .with_context(|| format!("there is no model {name:?}; `rumormill models` lists them"));
+        return kept_by_name(name).map(Some);
     }
     let ModelSource { data_dir, checkpoint } = &args.source;
     if data_dir.is_some() || checkpoint.is_some() || args.data.is_some() || args.program.is_some() {
         return Ok(None);
     }
-    let changed = |file: std::path::PathBuf| file.metadata().and_then(|file| file.modified()).ok();
-    let node = fitting()?.first().and_then(|node| changed(newest(node).join(LOG_NAME)));
-    let is_meant =
-        |kept: &KeptModel| kept.about.held_out.is_some() || kept.about.model == BLACK_BOX;
-    let last = models::kept(&home()?).into_iter().find(is_meant);
-    Ok(last.filter(|kept| changed(kept.path.join(MODEL)) > node))
+    match LastRun::here()? {
+        LastRun::Kept(kept) => Ok(Some(kept)),
+        LastRun::Node(..) => Ok(None),
+    }
 }

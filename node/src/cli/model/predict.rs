@@ -10,17 +10,16 @@ use rumormill::data::source::{Content, DIGITS, DataFormat, DataSource, is_idx_fo
 use rumormill::data::{Features, ModelInput, Purpose, Values};
 use tempfile::TempDir;
 
-use crate::cli::model::models::description;
+use crate::cli::model::models::announce_kept;
 use crate::cli::model::source::{self, ModelSource};
-use crate::cli::which_run::existing_directory;
+use crate::cli::which_run::LastRun;
 use crate::config::look::look;
 use crate::daemon::report::classes::ClassReport;
 use crate::launch::earlier_model::named;
 use crate::launch::export::export_folder;
-use crate::member::directory::home;
 use crate::storage::exported::{Exported, Prediction};
 use crate::storage::log::LOG_NAME;
-use crate::storage::models;
+use crate::storage::models::{ADAPTER, MODEL};
 
 mod args;
 mod lines;
@@ -36,7 +35,17 @@ pub(crate) fn run(args: &PredictArgs) -> Result<u8> {
         Some(model) => named(model),
         None => last()?,
     };
-    let of_node = path.join(LOG_NAME).is_file().then(|| exported(&path)).transpose()?;
+    let is_named = args.model.is_some();
+    let args = &PredictArgs { model: Some(path.clone()), ..args.clone() };
+    args.output().map(|output| output.check()).transpose()?;
+    if path.join(ADAPTER).is_dir() && !path.join(MODEL).exists() {
+        bail!(
+            "{} has only adapters; name their GGUF file with --model, and add --adapter {}",
+            path.display(),
+            path.join(ADAPTER).display()
+        );
+    }
+    let of_node = path.join(LOG_NAME).is_file().then(|| exported(&path, is_named)).transpose()?;
     let path = of_node.as_ref().map_or(path, |folder| folder.path().join(EXPORT_NAME));
     if is_language_model(&path) {
         #[cfg(feature = "language")]
@@ -100,9 +109,12 @@ pub(crate) fn run(args: &PredictArgs) -> Result<u8> {
 const EXPORT_NAME: &str = "model";
 
 /// A temporary folder with an export of a node's certified model. The node may be running.
-fn exported(directory: &Path) -> Result<TempDir> {
+fn exported(directory: &Path, is_named: bool) -> Result<TempDir> {
     let source = ModelSource { data_dir: Some(directory.to_owned()), checkpoint: None };
     let (file, prepared, id, state) = source::model(&source)?;
+    if !is_named {
+        source::check_trained(&file, &id)?;
+    }
     let folder = tempfile::tempdir().context("cannot make a temporary folder")?;
     export_folder(
         &folder.path().join(EXPORT_NAME),
@@ -116,30 +128,15 @@ fn exported(directory: &Path) -> Result<TempDir> {
     Ok(folder)
 }
 
-/// The model of the last run, or else the data directory of a node that has kept none yet. Says which one that is.
+/// The kept model of this folder's last run, or else the data directory of its node.
 fn last() -> Result<PathBuf> {
-    if let Some(name) = models::last_without_model(&home()?) {
-        bail!(
-            "the last run, {name:?}, left no model; name another one with --model (`rumormill models` lists them)"
-        );
-    }
-    let kept = models::kept(&home()?);
-    let last = match (kept.iter().find(|model| !model.about.has_failed), kept.first()) {
-        (Some(last), _) => last.clone(),
-        (None, Some(failed)) => bail!(
-            "the training of {:?} has failed; train again, or name it with --model",
-            failed.name()
-        ),
-        (None, None) => {
-            let node = existing_directory(None).ok();
-            return node.context("no model was trained here yet; name one with --model");
+    match LastRun::here()?.unless_failed()? {
+        LastRun::Kept(kept) | LastRun::Node(_, Some(kept)) => {
+            announce_kept(&kept);
+            Ok(kept.path)
         }
-    };
-    if kept[0].about.has_failed {
-        say!("the training of the last model, {:?}, has failed", kept[0].name());
+        LastRun::Node(directory, None) => Ok(directory),
     }
-    say!("using the model {:?} ({})", last.name(), description(&last));
-    Ok(last.path)
 }
 
 /// Whether the model at this path reads texts. Models for tables and images have no configuration.

@@ -2,10 +2,10 @@
 
 use std::path::PathBuf;
 
-use anyhow::Result;
+use anyhow::{Result, ensure};
 use rumormill::model::params::State;
 
-use crate::cli::which_run::existing_directory;
+use crate::cli::which_run::directory_with_model;
 use crate::config::run_file::RunFile;
 use crate::member::replay::{Replayed, run_file};
 use crate::member::rows;
@@ -16,7 +16,7 @@ use crate::storage::file::newest;
 /// Where a model comes from.
 #[derive(Clone, Debug, clap::Args)]
 pub(crate) struct ModelSource {
-    /// The node's data directory (default: of this folder's runs, or else of all, the one that ran last)
+    /// The node's data directory (default: the last run that was started in this folder)
     #[arg(long, value_name = "DIR", env = "RUMORMILL_DATA_DIR")]
     pub data_dir: Option<PathBuf>,
     /// Use the model of this checkpoint of the same run, instead of the model of the log
@@ -24,9 +24,19 @@ pub(crate) struct ModelSource {
     pub checkpoint: Option<PathBuf>,
 }
 
+/// Refuses the random model of a run that has not begun. Only a user who names the run gets it.
+pub(crate) fn check_trained(file: &RunFile, id: &CheckpointId) -> Result<()> {
+    ensure!(
+        id.height > 0 || file.run.continues.is_some(),
+        "the last run in this folder has trained nothing yet; name a model with --model \
+         (`rumormill models` lists them)"
+    );
+    Ok(())
+}
+
 /// Loads the model for a command.
 pub(crate) fn model(source: &ModelSource) -> Result<(RunFile, Prepared, CheckpointId, State)> {
-    let directory = &existing_directory(source.data_dir.as_deref())?;
+    let directory = &directory_with_model(source.data_dir.as_deref())?;
     if let Some(path) = &source.checkpoint {
         let mut file = run_file(&newest(directory))?;
         let prepared = rows::prepare(&mut file, &newest(directory))?;

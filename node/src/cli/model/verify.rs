@@ -3,7 +3,7 @@
 use std::path::{Path, PathBuf};
 use std::time::Instant;
 
-use anyhow::{Result, bail};
+use anyhow::{Result, anyhow, bail};
 use rumormill::base::id::RunId;
 use rumormill::protocol::Entry;
 use serde_json::json;
@@ -38,7 +38,8 @@ pub(crate) fn run(args: &VerifyArgs) -> Result<u8> {
     let mut checkpoint_height = None;
     if kept.exists() {
         let Checkpoint { id: kept_stand, state: kept_state } =
-            checkpoint::read(&kept, id.run, &prepared.task.base)?;
+            checkpoint::read(&kept, id.run, &prepared.task.base)
+                .map_err(|error| anyhow!("{error:#}; delete it, since the log has the model"))?;
         checkpoint_height = Some(kept_stand.height);
         if kept_stand.height > id.height {
             bail!(
@@ -82,19 +83,27 @@ pub(crate) fn run(args: &VerifyArgs) -> Result<u8> {
     }
     let heights = protocol.state().heights(&file.run);
 
+    let first = protocol.deciding().chain.built_on().0;
+    let has_base = first == 0 || checkpoint::base_path(directory, first).exists();
+    let model_from = if has_base { first } else { checkpoint_height.unwrap_or(first) };
+
     let object = json!({
         "run": id.run.to_string(), "entries": entries, "certified": id.height,
         "heights": heights, "chain": id.chain.to_string(), "state_hash": hex::encode(state.hash()),
-        "from_height": protocol.deciding().chain.built_on().0,
+        "from_height": first, "model_from_height": model_from,
         "checkpoint_height": checkpoint_height, "unfinished_bytes": unfinished,
         "members": protocol.state().roster().len(), "seconds": started.elapsed().as_secs_f64(),
     });
 
     let checkpoint = match checkpoint_height {
+        Some(height) if !has_base => format!(
+            "of height {height}, has the log's chain; without base-{first}.safetensors, the model \
+             is replayed only from there"
+        ),
         Some(height) => format!("of height {height}, fits"),
         None => "none".into(),
     };
-    let dropped = match protocol.deciding().chain.built_on().0 {
+    let dropped = match first {
         0 => String::new(),
         height => format!(" (the history before height {height} was dropped)"),
     };

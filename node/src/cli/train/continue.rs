@@ -2,15 +2,15 @@
 
 use std::path::PathBuf;
 
-use anyhow::{Result, bail, ensure};
+use anyhow::{Result, ensure};
 use rumormill::sparse::settings::ENDLESS_STEPS;
 
 use crate::config::run_file::RunFile;
 use crate::member::next_run::{Sequel, tell_changes};
 use crate::member::replay::Replayed;
-use crate::storage::file::write_atomically;
+use crate::output::{RunFiles, files_of_node, originals_of_node};
 use crate::storage::identity::Identity;
-use crate::storage::{checkpoint, run_key};
+use crate::storage::run_key;
 
 /// Begin a new run from the last model of an old one: if too many voters are gone for good, or for more rounds
 #[derive(Clone, Debug, clap::Args)]
@@ -30,13 +30,17 @@ pub(crate) struct ContinueArgs {
     /// Gradients per node in the new run (default: those that the old run had left, with its validation rows and its time limit)
     #[arg(long, visible_alias = "max-steps")]
     pub rounds: Option<u64>,
+    /// Replace existing files, except for those of the old run
+    #[arg(long)]
+    pub force: bool,
 }
 
 /// Runs the command.
 pub(crate) fn run(args: &ContinueArgs) -> Result<u8> {
-    if args.out.exists() {
-        bail!("{} exists; --out names another one", args.out.display());
-    }
+    let mut inputs = files_of_node(&args.data_dir);
+    inputs.extend([args.run.clone(), run_key::path_of(&args.run)]);
+    let files = RunFiles::new(&args.out, &inputs, originals_of_node(&args.data_dir), args.force);
+    files.check()?;
     let old = Replayed::read(&args.data_dir, false)?;
     let (run, protocol) = (&old.file.run, &old.protocol);
     let left = match protocol.state().last_plan() {
@@ -65,13 +69,11 @@ pub(crate) fn run(args: &ContinueArgs) -> Result<u8> {
     manifest.check()?;
     tell_changes(run, &manifest);
     let Replayed { file, id, state, .. } = old;
-    let base = args.out.with_extension("base.safetensors");
     let run = manifest.run_id();
-    let place = checkpoint::write_base(&base, &manifest, &state)?;
+    let place = files.write_base(&manifest, &state)?;
     let node = file.node.with_base(&place);
     let new = RunFile { run: manifest, node, faults: None };
-    write_atomically(&args.out, &new.render()?)?;
-    crate::storage::run_key::write(&args.out, &key)?;
+    files.write(&new, &key)?;
     say!(
         "wrote {} (run {}): it goes on from the model after {} heights ({} rounds) of run {}",
         args.out.display(),

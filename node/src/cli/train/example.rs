@@ -1,9 +1,11 @@
 //! `rumormill example`: writes files with which a newcomer can try the commands.
 
-use std::io::{ErrorKind, Write};
+use std::path::Path;
 
-use anyhow::{Context, Result};
+use anyhow::Result;
 use rumormill::base::sample::KeyedRng;
+
+use crate::output::{Kind, Output};
 
 const SCRIPT: &str = include_str!("../../../python/examples/train.py");
 const GAME: &str = include_str!("../../../python/examples/pig.py");
@@ -69,14 +71,14 @@ pub(crate) fn run() -> Result<u8> {
         ("new.csv", table(3, 10), "rows to predict"),
     ];
     for (name, text, what) in files {
-        match std::fs::File::create_new(name).and_then(|mut file| file.write_all(text.as_bytes())) {
-            Err(error) if error.kind() == ErrorKind::AlreadyExists => {
-                say!("{name} exists, and stays as it is")
-            }
-            written => written.map(|()| say!("wrote {name}: {what}")).with_context(|| {
-                format!("cannot write {name}; go to a folder in which you may write")
-            })?,
+        if Path::new(name).symlink_metadata().is_ok() {
+            say!("{name} exists, and stays as it is");
+            continue;
         }
+        let output = Output::new(name, Kind::Example);
+        output.check()?;
+        output.write(text)?;
+        say!("wrote {name}: {what}");
     }
     say!("next: rumormill local -- python train.py");
     Ok(0)

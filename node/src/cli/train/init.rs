@@ -3,7 +3,7 @@
 use anyhow::Result;
 
 use crate::cli::supervised;
-use crate::jobs::init::{InitArgs, WithScript, init};
+use crate::jobs::init::{InitArgs, WithScript, check_out, init};
 
 /// Runs the command.
 pub(crate) fn run(args: &InitArgs) -> Result<u8> {
@@ -11,5 +11,6 @@ pub(crate) fn run(args: &InitArgs) -> Result<u8> {
     if args.run.inputs.training_script(None).is_empty() {
         return init(args);
     }
+    check_out(args)?;
     supervised::run(WithScript(args.clone()), None, false)
 }

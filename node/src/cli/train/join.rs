@@ -11,7 +11,7 @@ use crate::jobs::join::Join;
 use crate::jobs::join::args::JoinArgs;
 use crate::jobs::share::STRANGERS_LEARN;
 use crate::member::destination::Destination;
-use crate::member::directory::{check_new_folder, directory_or_default, saved_ticket};
+use crate::member::directory::{directory_or_default, saved_ticket};
 use crate::member::visit::runs_nearby;
 use crate::net::{Reach, has_public_relays, reach};
 use crate::script::process::PARENT;
@@ -35,7 +35,7 @@ pub(crate) fn run(args: &JoinArgs) -> Result<u8> {
             "name a ticket before --, as in `rumormill join TICKET -- python train.py`",
         )?;
     }
-    check_new_folder(args.options.export.as_deref())?;
+    args.options.check_outputs()?;
     let mut destination = match (args.target()?, joined_directory) {
         (Some(destination), _) => destination,
         (None, Some(directory)) => {
@@ -97,9 +97,9 @@ fn list() -> Result<u8> {
         };
         text += &format!(
             "{}  {} on {}, {}, {admission}{}\n    rumormill join {address}\n",
-            run.name,
+            crate::console::inline(&run.name),
             crate::console::model_name(&run.model),
-            run.data,
+            crate::console::inline(&run.data),
             run.time_limit_s()
                 .map_or(format!("{} rounds", run.rounds_total()), crate::console::span),
             if is_here(&run) { ", joined before" } else { "" }

@@ -1,6 +1,6 @@
 //! `rumormill local`: a whole run on one machine, every node with its own swarm and sockets.
 
-use anyhow::Result;
+use anyhow::{Context, Result};
 use rumormill::run::manifest::MethodKind;
 use rumormill_topology::Topology;
 
@@ -10,7 +10,7 @@ use crate::description::roles::Attack;
 use crate::jobs::local::args::{LocalArgs, topology};
 use crate::jobs::local::{Local, links, own_rows};
 use crate::launch::earlier_model::with_earlier_model;
-use crate::member::directory::check_new_folder;
+use crate::output::{Kind, check_new_folder};
 use crate::storage::file::folder_of;
 
 /// Runs the command. The exit code is 0 when all honest nodes agree, 6 if their training has failed, 5 if the run was stopped, and 3
@@ -21,13 +21,13 @@ pub(crate) fn run(args: &LocalArgs) -> Result<u8> {
     if let Some(path) = &args.trace {
         let folder = folder_of(path);
         refuse_if(!folder.is_dir(), format!("--trace: there is no folder {}", folder.display()))?;
-        refuse_if(path.is_dir(), format!("--trace: {} is a folder; name a file", path.display()))?;
+        args.output(path, Kind::Trace).check().context("--trace")?;
     }
     refuse_if(
         args.faulty.iter().any(|role| matches!(role.attack, Attack::Python(_))),
         "--faulty: an attack in Python is for `rumormill study`, which has real sockets with --real",
     )?;
-    check_new_folder(args.export.as_deref())?;
+    check_new_folder(args.export.as_deref(), "--export")?;
     let topology = topology(args)?;
     own_rows::check(args, topology.node_count())?;
     links::warn_of_unused(args, &topology);

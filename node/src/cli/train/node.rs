@@ -10,7 +10,6 @@ use crate::config::run_file::RunFile;
 use crate::config::settings::Given;
 use crate::jobs::node::Node;
 use crate::launch::options::Options;
-use crate::member::directory::check_new_folder;
 use crate::member::plan::Launch;
 
 /// Start a node. It finds other nodes, trains with them, and ends when the run is certified. Flags replace
@@ -38,7 +37,7 @@ pub(crate) fn run(args: &NodeArgs) -> Result<u8> {
         .as_ref()
         .filter(|kept| kept.exists() && !run.exists() && run == Path::new("run.toml"))
         .unwrap_or(run);
-    check_new_folder(options.export.as_deref())?;
+    options.check_outputs()?;
     let mut plan = match followed {
         Some(followed) => followed,
         None => Launch::new(RunFile::read(run)?, Some(run.clone()), options.data_dir.as_deref())?,

@@ -8,12 +8,11 @@ use crate::console::refuse_if;
 use crate::jobs::share::args::ShareArgs;
 use crate::jobs::share::{Share, public_relays};
 use crate::launch::options::Options;
-use crate::member::directory::check_new_folder;
 
 /// Runs the command.
 pub(crate) fn run(args: &ShareArgs) -> Result<u8> {
     args.settings.check_for_script()?;
-    check_new_folder(args.options.export.as_deref())?;
+    args.options.check_outputs()?;
     refuse_if(
         args.with_data && args.settings.shards == Shards::Own,
         "--shards own keeps each member's rows on its machine; leave --with-data out",

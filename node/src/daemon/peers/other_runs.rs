@@ -115,7 +115,7 @@ impl Peers {
                 "peer {peer} takes part in another run of the same name '{}' ({theirs}; here: \
                  {ours}): every `rumormill init` makes a new run; use one run.toml on all nodes, or \
                  `rumormill join`",
-                protocol.manifest().name
+                crate::console::inline(&protocol.manifest().name)
             ),
             Some(Difference { field, ours, theirs }) => format!(
                 "peer {peer} takes part in another run: run.{field} is {ours} here and {theirs} there"

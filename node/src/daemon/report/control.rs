@@ -88,12 +88,17 @@ async fn serve(stream: impl AsyncRead + AsyncWrite, handle: Handle) -> std::io::
     writer.write_all(&text).await
 }
 
+/// The node has accepted a connection, but has not answered in time.
+#[derive(Debug, thiserror::Error)]
+#[error("the node with data directory {} does not answer; it may be suspended or overloaded. `rumormill list` shows its process", .0.display())]
+pub(crate) struct Unanswered(PathBuf);
+
 /// Sends a request to the node that runs with this data directory.
 ///
 /// # Errors
 /// No node runs there, or its answer cannot be read.
 pub fn ask(directory: &Path, request: &Request) -> Result<Answer> {
-    use std::io::ErrorKind::{ConnectionRefused, NotFound};
+    use std::io::ErrorKind::{ConnectionRefused, NotFound, TimedOut, WouldBlock};
     let path = crate::storage::file::newest(directory).join(SOCKET_NAME);
     let none = || format!("no node runs with data directory {}", directory.display());
     let mut stream = match system::connect(&path) {
@@ -110,6 +115,11 @@ pub fn ask(directory: &Path, request: &Request) -> Result<Answer> {
     stream.write_all(text.as_bytes()).with_context(broken)?;
     let mut line = String::new();
     let mut reader = BufReader::new(stream.take(LINE_LEN_MAX));
-    reader.read_line(&mut line).with_context(broken)?;
+    match reader.read_line(&mut line) {
+        Err(error) if matches!(error.kind(), TimedOut | WouldBlock) => {
+            anyhow::bail!(Unanswered(directory.into()))
+        }
+        read => read.with_context(broken)?,
+    };
     serde_json::from_str(&line).with_context(broken)
 }

@@ -270,7 +270,7 @@ fn check_data(run: &Manifest) -> Result<()> {
         run.data == DIGITS || run.model.parse().is_ok_and(|spec: ModelSpec| spec.is_users()),
         "this run trains on '{}', which this machine does not have: ask for the file and start with --data PATH, or let your friend \
          start with `rumormill share --with-data`",
-        run.data
+        crate::console::inline(&run.data)
     );
     Ok(())
 }

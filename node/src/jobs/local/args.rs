@@ -1,6 +1,6 @@
 //! The arguments of `rumormill local`, and what follows from them for each node.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result, bail};
 use rumormill::base::id::NodeId;
@@ -22,6 +22,7 @@ use crate::description::roles::Role;
 use crate::description::{Faults, RunDescription};
 use crate::launch::options::ShowArgs;
 use crate::net::NetworkConfig;
+use crate::output::{Kind, Output, files_of_run};
 use crate::prepare::prepared::{Prepared, cores};
 use crate::storage::identity::{Identity, peer_of};
 
@@ -100,6 +101,9 @@ pub(crate) struct LocalArgs {
     /// algorithms have their consensus distance
     #[arg(long, value_name = "FILE")]
     pub trace: Option<PathBuf>,
+    /// Let the file of --trace, or a study's results, replace files that rumormill has not written
+    #[arg(long)]
+    pub force: bool,
     /// Print one JSON object, and nothing else, on stdout
     #[arg(long)]
     pub json: bool,
@@ -115,6 +119,12 @@ pub(crate) struct LocalArgs {
 }
 
 impl LocalArgs {
+    /// A file that this command writes.
+    pub(crate) fn output(&self, path: &Path, kind: Kind) -> Output {
+        let output = Output::new(path, kind).forced(self.force);
+        output.reading(files_of_run(&self.run)).reading(&self.topology)
+    }
+
     /// Refuses rates and times that are not positive.
     pub(crate) fn check_rates(&self) -> Result<()> {
         for (name, rate) in

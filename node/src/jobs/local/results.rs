@@ -16,6 +16,7 @@ use crate::daemon::report::summary::NodeSummary;
 use crate::description::roles::spelled;
 use crate::jobs::local::args::LocalArgs;
 use crate::launch::save::Keeper;
+use crate::output::Kind;
 use crate::prepare::prepared::Prepared;
 use crate::storage::file::write_atomically;
 use crate::storage::models::{EXPERIMENT, RunFolder};
@@ -36,7 +37,7 @@ pub(super) struct Results {
 }
 
 impl Results {
-    pub(super) fn open(args: &LocalArgs, prepared: &Prepared) -> Results {
+    pub(super) fn open(args: &LocalArgs, prepared: &Prepared) -> Result<Results> {
         let file = RunFile {
             run: prepared.manifest.clone(),
             node: args.run.node_settings(),
@@ -48,12 +49,9 @@ impl Results {
             export: args.export.clone(),
             is_local: true,
         };
-        if !keeper.is_kept() && args.export.is_none() {
-            say!("this model is large, so only --export FOLDER would keep it");
-        }
         let has_name = !crate::script::is_trial() && !args.is_interim;
-        let folder = if has_name { keeper.new_folder() } else { None };
-        Results { folder, keeper }
+        let folder = if has_name { keeper.new_folder()? } else { None };
+        Ok(Results { folder, keeper })
     }
 
     pub(super) fn path(&self) -> Option<&Path> {
@@ -70,7 +68,8 @@ pub(super) fn write_files(
 ) -> Result<()> {
     let kept = write_experiment(plan, summary, folder);
     if let Some(path) = &plan.args.trace {
-        write_atomically(path, trace(&summary.per_node[plan.honest()[0]].curve, summary.measure))?;
+        let curve = &summary.per_node[plan.honest()[0]].curve;
+        plan.args.output(path, Kind::Trace).write(trace(curve, summary.measure))?;
     }
     kept
 }

@@ -33,12 +33,18 @@ pub(crate) struct ShareArgs {
     #[arg(long, conflicts_with_all = ["program", "script"])]
     pub with_data: bool,
     /// Send friends the script's command and the files that git tracks here, so that they join with the ticket alone. Other files are
-    /// sent only after a question, and keys never
+    /// sent only after a question. A key or a token in a file stops the command
     #[arg(long)]
     pub with_code: bool,
     /// With --with-code: also send this file or folder, such as data that git ignores; may be given several times
     #[arg(long, value_name = "PATH", requires = "with_code")]
     pub include: Vec<PathBuf>,
+    /// With --with-code: do not send this file or folder; may be given several times
+    #[arg(long, value_name = "PATH", requires = "with_code")]
+    pub exclude: Vec<PathBuf>,
+    /// With --with-code: what looks like a key or a token in this file or folder is none, and may be sent; may be given several times
+    #[arg(long, value_name = "PATH", requires = "with_code")]
+    pub not_secret: Vec<PathBuf>,
     /// Connect to friends on other networks through relays of the public IPFS network. Strangers there learn this machine's addresses and its
     /// peer id. The data directory keeps the choice; =false takes it back
     #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true", hide_possible_values = true, conflicts_with = "only_peers")]

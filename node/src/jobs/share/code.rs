@@ -8,6 +8,7 @@ use rumormill::data::listed;
 
 use super::args::ShareArgs;
 use super::command::for_friends;
+use super::secrets;
 use crate::config::busy::busy;
 use crate::console::refuse_if;
 use crate::member::project::{projects, shown};
@@ -28,6 +29,8 @@ pub(super) struct Offer {
     pub(super) listing: Listing,
     /// What the user should know of the files that stay here.
     notes: Vec<String>,
+    /// The files and folders of `--not-secret`.
+    harmless: Vec<String>,
 }
 
 impl Offer {
@@ -62,9 +65,17 @@ impl Offer {
         // It is there for the run's key.
         own.extend(git.is_none().then(|| args.run.with_file_name(".gitignore")));
         let own = BTreeSet::from_iter(own.iter().filter_map(|path| sure.name_of(path)));
+        let excluded = names_in(&sure, &args.exclude).context("--exclude")?;
+        let harmless = names_in(&sure, &args.not_secret).context("--not-secret")?;
+        let included = names_in(&sure, &args.include).context("--include")?;
+        // Nobody misses a run file, unless the user has asked for it.
+        let is_noted = |path: &String, why: Why| why != Why::RunFile || included.contains(path);
         for choice in [&mut sure, &mut unsure] {
+            for path in &excluded {
+                choice.exclude(path);
+            }
             choice.files.retain(|path, _| !own.contains(path));
-            choice.withheld.retain(|path, _| !own.contains(path));
+            choice.withheld.retain(|path, why| !own.contains(path) && is_noted(path, *why));
         }
         unsure.files.retain(|path, _| !sure.files.contains_key(path));
         if !unsure.files.is_empty() {
@@ -88,12 +99,16 @@ impl Offer {
             .inspect_err(|_| notes.iter().for_each(|note| say!("{note}")))?;
         let root = sure.root().to_owned();
         let listing = Listing { python: python_of(script), ..sure.into_listing(command) };
-        Ok(Offer { root, listing, notes })
+        Ok(Offer { root, listing, notes, harmless })
     }
 
     /// Shows what friends get and what they do not, and keeps the project. Returns its hash.
     pub(super) fn share(self) -> Result<String> {
-        let Offer { root, listing, notes } = self;
+        let Offer { root, listing, notes, harmless } = self;
+        secrets::check_command(&listing.command)?;
+        busy("searching the project for secrets", || {
+            secrets::check_files(&root, &listing, &harmless)
+        })?;
         notes.iter().for_each(|note| say!("{note}"));
         say!("Friends get these {}", shown(listing.files.iter()));
         let (on_windows, alike) = (listed(listing.not_on_windows()), listing.alike());
@@ -125,6 +140,15 @@ impl Offer {
         }
         Ok(busy("hashing the project", || Project::create(&projects()?, &root, listing))?.hash)
     }
+}
+
+/// What a listing calls some paths of the user.
+fn names_in(choice: &Choice, paths: &[PathBuf]) -> Result<Vec<String>> {
+    let name = |path: &PathBuf| {
+        let name = if path.symlink_metadata().is_ok() { choice.name_of(path) } else { None };
+        name.with_context(|| format!("there is no {} within this folder", path.display()))
+    };
+    paths.iter().map(name).collect()
 }
 
 /// A line for each file that is never sent. Of files that nobody has asked for, only those count that somebody might miss.

@@ -8,6 +8,7 @@ mod gather;
 mod invitation;
 mod reach;
 mod revision;
+mod secrets;
 mod train_on;
 
 use std::sync::Arc;
@@ -37,6 +38,7 @@ use crate::launch::options::Options;
 use crate::launch::trainings::{Member, after_end, with_script};
 use crate::member::directory::directory_or_default;
 use crate::member::plan::Launch;
+use crate::output::RunFiles;
 use crate::script::Session;
 use crate::storage::identity::Identity;
 use crate::storage::run_key;
@@ -90,6 +92,7 @@ impl Command for Share {
             }
             return Ok(Preparation::Scripts(Box::new(script)));
         }
+        RunFiles::of_new_run(&args.run, &with_earlier_model(&args.settings), [], false).check()?;
         if args.with_code {
             self.code = Some(code::Offer::new(args, None)?.share()?);
         }

@@ -17,6 +17,7 @@ use super::folder::{OpenLog, keep_files, open_log};
 use crate::config::gradient::GradientChoice;
 use crate::config::ingredients::ingredients;
 use crate::config::run_file::RunFile;
+use crate::console::inline;
 use crate::console::refuse_if;
 use crate::cost::limits::{self, Limits};
 use crate::cost::worth::{self, Links};
@@ -209,8 +210,11 @@ fn introduce(Launch { file, directory, .. }: &Launch, identity: &Identity, gradi
     tracing::info!("{}", ingredients(run, &[gradient], rates, members));
     if let Some(graph) = &run.graph {
         let own = graph.place_of(&identity.node_id());
-        let neighbors = listed(graph.neighbors(own).map(|(place, _)| graph.names[place].clone()));
-        tracing::info!("this node is {}, and exchanges with {neighbors}", graph.names[own]);
+        let neighbors = listed(graph.neighbors(own).map(|(place, _)| inline(&graph.names[place])));
+        tracing::info!(
+            "this node is {}, and exchanges with {neighbors}",
+            inline(&graph.names[own])
+        );
     }
 }
 

@@ -136,6 +136,11 @@ fn job(line: &[String]) -> Result<ServiceJob> {
 
 fn install(service: &Service, job: &ServiceJob) -> Result<()> {
     let (definition, job_file) = (service.definition_file()?, service.job_file()?);
+    ensure!(
+        !definition.exists() || job_file.exists(),
+        "{} exists, and `service install` has not written it; move it away, or choose another --name",
+        definition.display()
+    );
     let text = service.definition(job)?;
     service.check_manager()?;
     for folder in [&definition, &job_file].into_iter().filter_map(|file| file.parent()) {

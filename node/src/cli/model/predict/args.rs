@@ -6,6 +6,7 @@ use rumormill::data::cells::Columns;
 use rumormill::data::kind::DecimalMark;
 
 use crate::config::inputs::YesOrNo;
+use crate::output::{Kind, Output, files_of_node};
 
 /// Predict classes, numbers or texts with a trained model. The result is a line per row, as CSV.
 ///
@@ -13,7 +14,7 @@ use crate::config::inputs::YesOrNo;
 #[derive(Clone, Debug, clap::Args)]
 pub(crate) struct PredictArgs {
     /// The model: a folder of --export, its file, a name that `rumormill models` lists, a data directory, or the folder of a language model
-    /// (default: the model of the last run that has not failed)
+    /// (default: the last run that was started in this folder)
     #[arg(long, value_name = "PATH")]
     pub(super) model: Option<PathBuf>,
     /// Rows in a table or a .libsvm file, with or without labels, or - for standard input; or a folder of idx files, of which the held-out rows are used.
@@ -47,9 +48,19 @@ pub(crate) struct PredictArgs {
     /// File to write, instead of stdout
     #[arg(long, value_name = "FILE")]
     pub(super) out: Option<PathBuf>,
+    /// Let --out replace a file that has no earlier predictions. An input is never replaced
+    #[arg(long, requires = "out")]
+    pub(super) force: bool,
 }
 
 impl PredictArgs {
+    /// The file of `--out`.
+    pub(super) fn output(&self) -> Option<Output> {
+        let output = Output::new(self.out.as_ref()?, Kind::Predictions).forced(self.force);
+        let model = self.model.iter().flat_map(|model| files_of_node(model));
+        Some(output.reading([&self.data]).reading(model).reading(&self.adapter))
+    }
+
     /// How the file is read. An empty cell stands for the mean of the training rows, as the model knows it.
     pub(super) fn columns(&self) -> Columns {
         let (sheet, text, ignored) =

@@ -9,7 +9,6 @@ use rumormill::data::source::Content;
 use rumormill::data::{Values, excerpt, listed, tabular, text};
 
 use super::args::PredictArgs;
-use crate::storage::file::write_atomically;
 
 /// The result, as CSV. It has a line for each row of the data, also for those that have no prediction.
 pub(super) struct Lines {
@@ -101,8 +100,8 @@ impl Lines {
             );
         }
         let text = String::from_utf8(self.writer.into_inner()?)?;
-        match &args.out {
-            Some(path) => write_atomically(path, text),
+        match args.output() {
+            Some(output) => output.write(text),
             None => crate::terminal::print(&text),
         }
     }

@@ -95,7 +95,7 @@ impl Inspector<'_> {
         let guard = self.protocol.state().guard().filter(|_| has_loss);
         let agreed_loss = guard.and_then(|guard| guard.last_loss());
         RunView {
-            name: manifest.name.clone(),
+            name: crate::console::inline(&manifest.name),
             model: manifest.model.clone(),
             data: manifest.data.clone(),
             round,

@@ -25,9 +25,9 @@ use crate::jobs::local::args::{LocalArgs, identity, network, runtime};
 use crate::jobs::local::report::Summary;
 use crate::launch::running::{AbortOnDrop, run_together};
 use crate::net::NetworkConfig;
+use crate::output::Kind;
 use crate::prepare::prepared::cores;
 use crate::storage::export;
-use crate::storage::file::write_atomically;
 use crate::storage::identity::Identity;
 use plan::VectorPlan;
 
@@ -80,7 +80,7 @@ pub(crate) fn run(args: &LocalArgs, topology: &Topology, remote: &Remote) -> Res
     }
     // The trace is written after the result, so that a full disk loses only the trace.
     if let (Some(path), Some(trace)) = (&args.trace, &trace) {
-        write_atomically(path, trace)?;
+        args.output(path, Kind::Trace).write(trace)?;
     }
     let failed = summary.per_node.iter().any(|line| line.out_of_range || !line.missing.is_empty());
     Ok(u8::from(failed))
