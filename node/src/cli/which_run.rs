@@ -43,13 +43,19 @@ impl LastRun {
             bail!("the last run in this folder, {:?}, left no model; {OTHER_MODELS}", lost.name);
         }
         match (node, kept) {
-            (Some(node), Some(kept)) if kept.about.run == node_run => {
-                let is_current = kept.about.unfinished_run.is_none() || kept_time > node_time;
-                Ok(LastRun::Node(node, is_current.then_some(kept)))
+            (None, Some(kept)) => Ok(LastRun::Kept(kept)),
+            (_, Some(kept)) if kept_time > node_time && kept.about.run != node_run => {
+                Ok(LastRun::Kept(kept))
             }
-            (_, Some(kept)) if kept_time > node_time => Ok(LastRun::Kept(kept)),
-            (Some(node), _) => Ok(LastRun::Node(node, None)),
-            (None, _) => match all.first() {
+            (Some(node), _) => {
+                let is_current = |model: &KeptModel| {
+                    let is_final = model.about.unfinished_run.is_none();
+                    let is_of_run = node_run.is_some() && model.about.run == node_run;
+                    is_of_run && (is_final || model.written() > node_time)
+                };
+                Ok(LastRun::Node(node, all.into_iter().find(is_current)))
+            }
+            (None, None) => match all.first() {
                 Some(other) => bail!(
                     "no run was started in this folder; {OTHER_MODELS}. The newest one is {:?}",
                     other.name()

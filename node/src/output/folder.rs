@@ -13,7 +13,7 @@ use crate::storage::models::is_of_model;
 
 /// Names in a data directory that a node replaces or removes, and that other programs use, too.
 const OF_A_NODE: [&str; 7] =
-    ["metrics.jsonl", "members.json", "records", "names", "peers", "port", "control"];
+    ["metrics.jsonl", "members.json", "records", "data", "names", "port", "control"];
 
 /// The beginnings of the names of a node's `.safetensors` files.
 const MODELS_OF_A_NODE: [&str; 4] = ["checkpoint.", "base", "model-", "fixed."];
@@ -31,19 +31,24 @@ pub(crate) fn check_new_folder(folder: Option<&Path>, flag: &str) -> Result<()> 
 /// Refuses to turn a folder into a data directory if the node would replace files in it.
 pub(crate) fn check_data_directory(folder: Option<&Path>) -> Result<()> {
     let Some(folder) = folder else { return Ok(()) };
-    if [FILE_NAME, LOG_NAME, LOCK_FILE_NAME].iter().any(|name| folder.join(name).exists()) {
+    let entries = folder.read_dir().into_iter().flatten().flatten();
+    let names: Vec<String> =
+        entries.filter_map(|entry| entry.file_name().into_string().ok()).collect();
+    // `join` stores the run's data before its node has a key.
+    let is_mark = |name: &String| {
+        [FILE_NAME, LOG_NAME, LOCK_FILE_NAME].contains(&name.as_str()) || name.ends_with(".shared")
+    };
+    if names.iter().any(is_mark) {
         return Ok(());
     }
     let is_of_a_node = |name: &String| {
         let is_model = MODELS_OF_A_NODE.iter().any(|start| name.starts_with(start));
         OF_A_NODE.contains(&name.as_str()) || (is_model && name.ends_with(".safetensors"))
     };
-    let entries = folder.read_dir().into_iter().flatten().flatten();
-    let names = entries.filter_map(|entry| entry.file_name().into_string().ok());
-    let endangered = listed(names.filter(is_of_a_node));
+    let endangered = listed(names.into_iter().filter(is_of_a_node));
     ensure!(
         endangered.is_empty(),
-        "{} is no data directory yet, and a node would replace its {endangered}; name a new \
+        "{} is no data directory yet, and a node would write over its {endangered}; name a new \
          folder with --data-dir",
         folder.display()
     );

@@ -42,7 +42,7 @@ const OF_OTHERS: [Rule; 10] = [
     ("a password in a URL", r#"://[\w.%+-]*:([^\s/@"'$<{]{8,})@"#),
     (
         "a key or a token",
-        r#"(?i:(?:api|access|secret|private|account)[_-]?key|token|secret|passw(?:or)?d|login\(key|bearer)\\?["']?\]?(?: *[=:] *| )\\?["']?([\w+/.=-]{20,})"#,
+        r#"(?i:(?:api|access|secret|private|account)[_-]?key|token|secret|passw(?:or)?d|login\(key|bearer)\\?["']?\]?(?: *[=:] *| )\\?["']?([\w+/.=-]{20,}\(?)"#,
     ),
 ];
 
@@ -154,6 +154,10 @@ fn first_match(bytes: &[u8], search: Search) -> Option<(&'static str, usize)> {
 /// Whether a value is drawn by chance, unlike a name such as `tokenizer_v2.bos_token_id`. Then it
 /// often changes between digits, small letters and capitals.
 fn looks_random(value: &[u8]) -> bool {
+    // It is a call of a function.
+    if value.ends_with(b"(") {
+        return false;
+    }
     let changes = value.array_windows().filter(|[before, after]| {
         let are_mixed = before.is_ascii_digit() != after.is_ascii_digit()
             || (before.is_ascii_lowercase() && after.is_ascii_uppercase());
@@ -205,6 +209,7 @@ mod tests {
             "token = tokenizer.convert_tokens_to_ids(pad)",
             "pad_token = self.gpt2_tokenizer_v2.eos_token_id",
             "token = GPT2TokenizerFast.from_pretrained(name)",
+            "token = Sam3TrackerAttention(config)",
             "const token = getAccessTokenFromCache(user)",
             "api_key = os.environ[\"OPENAI_API_KEY\"]",
             "token: hf_your_token_here",

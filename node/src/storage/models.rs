@@ -39,8 +39,16 @@ const ABOUT: &str = "about.json";
 pub(crate) const EXPERIMENT: &str = "experiment.json";
 
 /// The files beside a model that are about its run.
-const RECORDS: [&str; 7] =
-    [ABOUT, START, EXPERIMENT, LOCK_FILE_NAME, "metrics.jsonl", "graph.json", "comparison.svg"];
+const RECORDS: [&str; 8] = [
+    ABOUT,
+    START,
+    EXPERIMENT,
+    LOCK_FILE_NAME,
+    "metrics.jsonl",
+    "curve.svg",
+    "graph.json",
+    "comparison.svg",
+];
 
 /// What is known of a run before it has a model.
 #[derive(Serialize, Deserialize)]

@@ -142,7 +142,7 @@ pub(crate) fn run(args: &DoctorArgs) -> Result<u8> {
 }
 
 fn disk(directory: &Path) -> Finding {
-    let probe = directory.join("doctor");
+    let probe = directory.join(format!(".doctor-{}", std::process::id()));
     let started = Instant::now();
     let written = crate::system::create_private_folder(directory)
         .map_err(Into::into)

@@ -4,6 +4,7 @@ use std::path::PathBuf;
 
 use anyhow::Result;
 
+use crate::output::check_data_directory;
 use crate::storage::identity::Identity;
 
 /// Print a node's identity. If there is none, it is created.
@@ -19,6 +20,7 @@ pub(crate) struct IdArgs {
 
 /// Runs `rumormill id`.
 pub(crate) fn run(args: &IdArgs) -> Result<u8> {
+    check_data_directory(Some(&args.data_dir))?;
     let identity = Identity::load_or_create(&args.data_dir)?;
     let (peer, node) = (identity.peer_id(), identity.node_id());
     if args.json {
