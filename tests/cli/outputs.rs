@@ -171,3 +171,19 @@ fn a_local_run_whose_model_would_be_lost_does_not_begin() {
     home.run(&format!("{local} --export model"), 0);
     assert!(home.path("model/model.safetensors").exists());
 }
+
+#[test]
+#[ignore = "longer: takes a few seconds"]
+fn a_local_run_keeps_the_adapters_of_a_gguf_file_without_export() {
+    let home = Home::empty();
+    let model = super::manual::root().join("node/language/src/tests/gguf/qwen2.gguf");
+    fs::copy(model, home.path("qwen2.gguf")).unwrap();
+    let texts: String = (0..60).map(|number| format!("the film {number} is good\n")).collect();
+    fs::write(home.path("texts.txt"), texts).unwrap();
+    let flags = "--weights qwen2.gguf --data texts.txt --lora 2 --rounds 4";
+    // So short a run may fail, which keeps its model, too.
+    run_command(&mut home.command(&format!("local --no-page --nodes 1 {flags}")));
+    home.run("export --model texts --out tuned", 0);
+    assert!(home.path("tuned/adapter/adapter.gguf").exists());
+    assert!(!home.path("tuned/about.json").exists());
+}

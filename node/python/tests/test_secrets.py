@@ -11,7 +11,7 @@ def test_no_planted_secret_is_among_what_a_friend_has_stored(person):
     files = dict.fromkeys([*by_name, "config.py"], f'token = "{TOKEN}"')
     files |= {"service-account.json": KEY, "cloud/robot.json": f'{{"private_key": "{KEY}"}}', "train.py": SCRIPT}
     creator = person("anna").write(**files)
-    creator.run("init --out old.toml --model softmax --name planted")
+    creator.run("init --out old.toml --model softmax --name of-last-week")
     (creator.folder / "old.toml").rename(creator.folder / "settings.txt")
     key = (creator.folder / "old.key").read_text().strip()
     creator.git("init")
@@ -28,5 +28,5 @@ def test_no_planted_secret_is_among_what_a_friend_has_stored(person):
     share.end()
     stored = b"".join(path.read_bytes() for path in friend.home.rglob("*") if path.is_file())
     assert SCRIPT.encode() in stored
-    for secret in TOKEN, "MADE UP", key, "planted":
+    for secret in TOKEN, "MADE UP", key, "of-last-week":
         assert secret.encode() not in stored

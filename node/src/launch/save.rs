@@ -81,9 +81,11 @@ impl Keeper {
         }
     }
 
-    /// Whether neither a data directory nor an export will have the model. A script has it itself.
+    /// Whether neither a data directory nor an export will have the model. A script has it itself,
+    /// and `minimize` returns it.
     fn is_only_copy(&self) -> bool {
-        self.is_local && self.export.is_none() && !self.file.run.has_scripts()
+        let has_caller = self.file.run.has_scripts() || self.file.node.inputs.is_from_python();
+        self.is_local && self.export.is_none() && !has_caller
     }
 
     /// Whether the model is kept under a name.
