@@ -91,8 +91,9 @@ impl FromStr for Role {
 /// Up to this number of liars, each is named in a line.
 pub(crate) const NAMED_MAX: usize = 4;
 
-/// What makes a number after `@` a name.
+/// What makes a number after `@` a name, and what makes it an index.
 const AS_NAME: &str = "name=";
+const AS_INDEX: &str = "index=";
 
 /// The nodes for which a file shows this text: the one with this name, or else those with this label.
 fn shown_as(topology: &Topology, text: &str) -> Vec<usize> {
@@ -107,10 +108,25 @@ fn index_in(topology: &Topology, text: &str) -> Option<usize> {
     text.parse().ok().filter(|index| *index < topology.node_count())
 }
 
-fn find_by_name(topology: &Topology, flag: &str, text: &str) -> Result<usize, String> {
+/// The node that the `text` after the `@` of a flag means.
+fn find(topology: &Topology, flag: &str, text: &str) -> Result<usize, String> {
     let mut found = shown_as(topology, text);
-    if let Some(name) = text.strip_prefix(AS_NAME).filter(|_| found.is_empty()) {
-        found = shown_as(topology, name);
+    if let Some(index) = index_in(topology, text) {
+        if found.is_empty() || found == [index] {
+            return Ok(index);
+        }
+        return Err(format!(
+            "{flag} @{text} is ambiguous; write @{AS_NAME}{text} for the node that the graph calls {text}, or \
+             @{AS_INDEX}{text} for the one at that index, which is named {}",
+            topology.name(index)
+        ));
+    }
+    if found.is_empty() {
+        if let Some(name) = text.strip_prefix(AS_NAME) {
+            found = shown_as(topology, name);
+        } else if let Some(index) = text.strip_prefix(AS_INDEX) {
+            found.extend(index_in(topology, index));
+        }
     }
     match found[..] {
         [node] => Ok(node),
@@ -126,33 +142,22 @@ fn find_by_name(topology: &Topology, flag: &str, text: &str) -> Result<usize, St
     }
 }
 
-/// The different nodes that the `texts` after the `@` of a flag mean. A number is an index if the
-/// graph has that many nodes, unless only names make sense.
+/// The different nodes that the `texts` after the `@` of a flag mean.
 ///
 /// # Errors
-/// A node is not there, or is named twice.
+/// A node is not there or is named twice, or a number is the name of one node and the index of another.
 pub(crate) fn find_all(
     topology: &Topology,
     flag: &str,
     texts: &[&str],
 ) -> Result<Vec<usize>, String> {
-    let by_name = |text: &&str| find_by_name(topology, flag, text);
-    let find = |text: &&str| index_in(topology, text).map_or_else(|| by_name(text), Ok);
-    let repeated = |nodes: &[usize]| (0..nodes.len()).find(|&at| nodes[..at].contains(&nodes[at]));
-    let nodes: Vec<usize> = texts.iter().map(find).collect::<Result<_, _>>()?;
-    if let Some(at) = repeated(&nodes) {
-        let named: Option<Vec<usize>> = texts.iter().map(|text| by_name(text).ok()).collect();
-        return named
-            .filter(|named| repeated(named).is_none())
-            .ok_or_else(|| format!("{flag} @{} is named twice; a node has one fault", texts[at]));
-    }
-    for (text, &node) in texts.iter().zip(&nodes) {
-        if by_name(text).is_ok_and(|named| named != node) {
-            say!(
-                "warning: {flag} @{text} is an index, so it means the node named {}; the node named {text} is @{AS_NAME}{text}",
-                topology.name(node)
-            );
+    let mut nodes = Vec::new();
+    for text in texts {
+        let node = find(topology, flag, text)?;
+        if nodes.contains(&node) {
+            return Err(format!("{flag} @{text} is named twice; a node has one fault"));
         }
+        nodes.push(node);
     }
     Ok(nodes)
 }
@@ -217,7 +222,7 @@ pub(crate) fn graph_label(name: &str) -> String {
 /// What follows the `@` that means a node.
 fn reference(topology: &Topology, node: usize) -> String {
     match topology.name(node) {
-        name if name.contains(',') => node.to_string(),
+        name if name.contains(',') => format!("{AS_INDEX}{node}"),
         name if name.parse::<usize>().is_ok_and(|index| index != node) => {
             format!("{AS_NAME}{name}")
         }
@@ -277,16 +282,19 @@ mod tests {
     fn nodes_are_found_by_name_or_index_and_may_cut_the_graph() {
         let line = parse("a host:4001\nhost:4001 0\n0 17\n17 zero", None).unwrap().topology;
         assert_eq!(faulty("@host:4001:foe:2", &line), Ok(vec![1]));
-        assert_eq!(faulty("@0:zero,@17:own.py,@zero:zero", &line), Ok(vec![0, 3, 4]));
+        assert_eq!(faulty("@a:zero,@17:own.py,@zero:zero", &line), Ok(vec![0, 3, 4]));
         assert_eq!(faulty("@2:silent,1:zero", &line), Ok(vec![2, 4]));
     }
 
     #[test]
-    fn a_node_is_found_by_what_its_file_shows_unless_that_is_an_index() {
+    fn a_node_is_found_by_what_its_file_shows_unless_that_is_another_nodes_index() {
         let from_one = parse("1 2\n2 3\n3 4\n4 5", None).unwrap().topology;
-        assert_eq!(faulty("@3:zero", &from_one), Ok(vec![3]));
+        let refusal = faulty("@3:zero", &from_one).unwrap_err();
+        assert!(refusal.contains("@name=3") && refusal.contains("@index=3"), "{refusal}");
         assert_eq!(faulty("@name=3:zero", &from_one), Ok(vec![2]));
-        assert_eq!(faulty("@4:zero,@5:zero", &from_one), Ok(vec![3, 4]));
+        assert_eq!(faulty("@index=3:zero", &from_one), Ok(vec![3]));
+        assert_eq!(faulty("@name=4:zero,@5:zero", &from_one), Ok(vec![3, 4]));
+        assert!(faulty("@index=5:zero", &from_one).unwrap_err().contains("no such node"));
         let dot = "graph { a [label=hub]; b [label=leaf]; c [label=leaf]; b -- a -- c }";
         let labelled = parse(dot, None).unwrap().topology;
         assert_eq!(faulty("@hub:zero", &labelled), Ok(vec![0]));
