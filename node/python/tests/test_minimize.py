@@ -188,6 +188,8 @@ def test_a_friend_ends_with_the_same_point():
         ticket = tickets.get(timeout=120)
         with pytest.raises(rumormill.Error, match="the run has the sigma 0.1"):
             minimize(bowl(), sigma=1, ticket=ticket, data_dir="b", **NODE)
+        with pytest.raises(rumormill.Error, match="gives 48, but the creator's gives 75"):
+            minimize(lambda x, seed: float(((x - 4) ** 2).sum()), ticket=ticket, data_dir="b", **NODE)
         theirs = rumormill.minimize(bowl(), np.ones(3), ticket=ticket, data_dir="b", **NODE)
     assert np.array_equal(theirs.x, mine.result().x)
     usually(theirs.fun < 0.1 and theirs.nfev > 50)

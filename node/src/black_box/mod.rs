@@ -23,7 +23,7 @@ pub(crate) use parent::Parent;
 pub(crate) use pool::{Pool, Workers};
 pub use result::{PARAMETERS_NAME, table};
 pub use start::Start;
-pub(crate) use trial::{Findings, differ};
+pub(crate) use trial::Findings;
 
 use crate::script::Workplace;
 

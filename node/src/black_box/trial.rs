@@ -36,7 +36,7 @@ const VALUES_MIN: usize = 4;
 const TWINS: usize = 3;
 
 /// Whether two values differ by more than rounding.
-pub(crate) fn differ(a: f64, b: f64) -> bool {
+fn differ(a: f64, b: f64) -> bool {
     a != b && (a - b).abs() >= TOLERANCE * a.abs().max(b.abs())
 }
 

@@ -12,9 +12,7 @@ use rumormill::run::manifest::{ADAPTIVE_MAX, Adaptive, BlackBox, Founders, Manif
 use rumormill::subspace::black_box::Domain;
 use rumormill::subspace::black_box::noise::NOISE_MAX;
 
-use crate::black_box::{
-    BlackBoxObjective, Findings, Function, Parent, Pool, Start, Workers, differ,
-};
+use crate::black_box::{BlackBoxObjective, Findings, Function, Parent, Pool, Start, Workers};
 use crate::config::busy::busy;
 use crate::config::inputs::Inputs;
 use crate::config::run_file::RunFile;
@@ -52,6 +50,11 @@ const CALLS_PER_TRIED: u64 = 50;
 
 /// Seconds for starting the nodes, their last decision, and writing the model.
 const START_AND_END_S: f64 = 0.3;
+
+/// Machines compute with different precision. So their values may differ by this part of the value,
+/// and by this part of a usual slope, which counts where the value is near zero. Both are guesses.
+const VALUE_TOLERANCE: f64 = 0.002;
+const SLOPE_TOLERANCE: f64 = 0.01;
 
 impl Inputs {
     /// The number of calls that a node makes at once, if this many share the machine. Each has at least the two of a pair.
@@ -268,15 +271,20 @@ pub(super) fn load(file: &RunFile) -> Result<Loaded> {
         anyhow::Ok(())
     })?;
     let first = objective.values_at(&objective.base, 1).pop();
-    if let Some((own, theirs)) =
-        first.zip(run.data_hash.parse().ok()).filter(|(a, b)| differ(*a, *b))
-    {
-        say!(
-            "warning: at the first parameters and seed 0, your function gives {own}, but the creator's {theirs}; audits may exclude \
-             you. Same function, and same versions?"
+    if let (Some(own), Ok(theirs)) = (first, run.data_hash.parse()) {
+        ensure!(
+            !is_other_value(own, theirs, 2f64.powi(run.subspace.scale_exponent)),
+            "at the first parameters and seed 0, your function gives {own}, but the creator's gives {theirs}; use the same \
+             function, data and versions. If its values depend on the machine, the creator must make a new run with --audits 0"
         );
     }
     Ok(loaded(objective, run.data_hash.clone()))
+}
+
+/// Whether more than rounding sets two machines' values apart, for a function with this usual `slope`
+/// per sigma. A call that gave no number proves nothing.
+fn is_other_value(own: f64, theirs: f64, slope: f64) -> bool {
+    (own - theirs).abs() > VALUE_TOLERANCE * own.abs().min(theirs.abs()) + SLOPE_TOLERANCE * slope
 }
 
 fn loaded(objective: BlackBoxObjective, data_hash: String) -> Loaded {
@@ -284,4 +292,23 @@ fn loaded(objective: BlackBoxObjective, data_hash: String) -> Loaded {
         (Arc::new(dataset(Some("function"), Vec::new(), [1, 0])), objective.base.clone());
     let task = TrainingTask::new(Arc::new(objective), &dataset, base);
     Loaded { dataset, data_hash, spec: ModelSpec::BlackBox, task }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_rounding_may_set_two_machines_apart() {
+        for (own, theirs, slope, is_other) in [
+            (75.0, 75.1, 1.0, false),
+            (75.0, 76.0, 1.0, true),
+            (1e-9, 0.0, 1.0, false),
+            (1e-9, 2e-9, 1e-9, true),
+            (f64::INFINITY, 75.0, 1.0, true),
+            (f64::NAN, 75.0, 1.0, false),
+        ] {
+            assert_eq!(is_other_value(own, theirs, slope), is_other, "{own} and {theirs}");
+        }
+    }
 }
