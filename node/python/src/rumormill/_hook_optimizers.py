@@ -237,6 +237,13 @@ def hook_optimizers(module: ModuleType) -> None:
     launched.hook_optimizers(module)
 
 
+def hook_opacus(_: ModuleType) -> None:
+    """Opacus draws the noise of a step before any hook of that step runs."""
+    from rumormill._privacy import make_noise_secret
+
+    make_noise_secret()
+
+
 def salt() -> int:
     return int(os.environ.get("RUMORMILL_SHUFFLE", 0))
 
@@ -251,6 +258,7 @@ HOOKED: dict[str, Callable[[ModuleType], None]] = {
     "torch.utils.data.distributed": lambda module: hook_samplers(module, salt),
     "torch.serialization": hook_saving,
     "fastai.optimizer": launched.hook_fastai,
+    "opacus": hook_opacus,
     "numpy.random.bit_generator": hook_numpy_generators,
 }
 

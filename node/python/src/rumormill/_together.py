@@ -13,6 +13,7 @@ from ._command import Error, Node
 from ._group import is_first_rank, is_grouped
 from ._hook_optimizers import StepHooks, hook_samplers
 from ._link import Link
+from ._privacy import make_noise_secret
 from ._trainings import Run, Trainings
 from ._weights import Weights, optimized
 
@@ -55,6 +56,7 @@ def together(
         raise TypeError(f"the model is a {type(model).__name__}; pass a torch.nn.Module, or a ModuleDict of several")
     if int(os.environ.get("WORLD_SIZE", 1)) > 1 and not is_grouped():
         raise Error("this is one of several ranks; call `torch.distributed.init_process_group` before `together`")
+    make_noise_secret()
     optimizers = optimizer if isinstance(optimizer, Sequence) else [optimizer] if optimizer else []
     weights = Weights({"": model}, optimizers)
 
