@@ -161,8 +161,14 @@ def test_likely_mistakes_are_named():
     ]:
         with pytest.raises((TypeError, ValueError, RuntimeError), match=says):
             rumormill.local(model, loss, rows=90, **SHORT, **flags)
-    with pytest.warns(UserWarning, match="outside the model"):
-        rumormill.local(model, lambda rows: (model(torch.ones(1)) * outside).square().sum(), rows=90, rounds=2, **SHORT)
+
+    def scaled(rows):
+        return (model(torch.ones(1)) * outside).square().sum()
+
+    with pytest.raises(ValueError, match=r"outside the model, of shapes \[3\].*requires_grad_"):
+        rumormill.local(model, scaled, rows=90, rounds=2, **SHORT)
+    outside.requires_grad_(False)
+    rumormill.local(model, scaled, rows=90, rounds=2, **SHORT)
 
 
 @pytest.mark.slow

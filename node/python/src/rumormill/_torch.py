@@ -185,12 +185,14 @@ class TorchModel:
                 layer.training = mode == "train" or (mode == "validate" and has_statistics(layer))
 
     def check_first_step(self, loss: torch.Tensor, buffers: dict[str, torch.Tensor]) -> None:
-        """Warns of what training will not reach. `buffers` are those before the step."""
+        """Names what training will not reach. `buffers` are those before the step."""
         self.is_checked = True
-        own = {id(value) for value in self.trained.values()}
+        own = {id(value) for value in self.module.parameters()}
         if shapes := [str(list(value.shape)) for value in parameters_of(loss) if id(value) not in own]:
-            remedy = "they are not trained; make them a part of it"
-            warnings.warn(f"loss uses parameters outside the model, of shapes {listed(shapes)}: {remedy}", stacklevel=1)
+            raise ValueError(
+                f"loss uses parameters outside the model, of shapes {listed(shapes)}; to train them, make them a part "
+                "of the model, as with a ModuleDict; to keep them as they are, call requires_grad_(False) on them"
+            )
         if names := [name for name, value in self.trained.items() if value.grad is None]:
             remedy = "if the loss never uses them, set requires_grad=False, or they take random steps"
             warnings.warn(f"there is no gradient for {listed(names)}; {remedy}", stacklevel=1)
