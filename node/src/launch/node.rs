@@ -112,7 +112,8 @@ async fn start(
     }
     // Of the processes of a local run, the first one names the model. A trial of `doctor` keeps none.
     let is_named = args.index == 0 && !crate::script::is_trial();
-    folder.get_or_init(|| is_named.then(|| keeper.folder_of_node(&directory)).flatten());
+    let named = if is_named { keeper.folder_of_node(&directory)? } else { None };
+    folder.get_or_init(|| named);
     remote.note_directory(&directory);
     let ended_file = directory.join(super::save::ENDED_FILE);
     let _controls = open_controls(&directory, args, &handle);

@@ -4,7 +4,7 @@ use std::path::{Path, PathBuf};
 use std::sync::mpsc::{Receiver, channel};
 use std::sync::{Arc, OnceLock};
 
-use anyhow::{Context, Result};
+use anyhow::{Context, Result, bail};
 use rumormill::data::Dataset;
 use rumormill::model::objective::ModelSpec;
 use rumormill::run::failure::Failure;
@@ -20,9 +20,9 @@ use crate::launch::export::export_folder;
 use crate::member::directory::home;
 use crate::prepare::language::folder_bytes;
 use crate::storage::file::write_atomically;
-use crate::storage::models::{About, MODEL, RunFolder, kept};
+use crate::storage::models::{About, MODEL, RunFolder, kept, lone_adapter};
 
-/// Language models with more bytes are only exported.
+/// Language models with more bytes are not kept under a name if they have another copy.
 const KEPT_BYTES_MAX: u64 = 600_000_000;
 
 /// Says how training has failed, as the last line of a command. Returns the exit code.
@@ -63,15 +63,36 @@ pub(crate) fn kept_folder(directory: &Path) -> Option<PathBuf> {
 
 impl Keeper {
     /// Makes the folder in which the model gets its name. Returns `None` if there is no place for it.
-    pub(crate) fn new_folder(&self) -> Option<RunFolder> {
-        let folder = home().and_then(|home| RunFolder::new(&home, &self.file.run.data));
-        folder
-            .inspect_err(|error| say!("warning: the model of this run gets no name: {error:#}"))
-            .ok()
+    ///
+    /// # Errors
+    /// There is no place, and the model would have no other copy.
+    pub(crate) fn new_folder(&self) -> Result<Option<RunFolder>> {
+        let home = home().ok().context("this user has no home folder");
+        match home.and_then(|home| RunFolder::new(&home, &self.file.run.data)) {
+            Ok(folder) => Ok(Some(folder)),
+            Err(error) if self.has_other_copy() => {
+                say!("warning: the model of this run gets no name: {error:#}");
+                Ok(None)
+            }
+            Err(error) => bail!(
+                "there is no place to keep the model: {error:#}; name a new folder with --export, or set XDG_DATA_HOME"
+            ),
+        }
     }
 
-    /// Whether the model is small enough to be kept under a name.
-    pub(crate) fn is_kept(&self) -> bool {
+    /// Whether the model outlasts its run without a name: in an export, in a data directory, or in
+    /// the user's own process.
+    fn has_other_copy(&self) -> bool {
+        let inputs = &self.file.node.inputs;
+        self.export.is_some()
+            || !self.is_local
+            || self.file.run.has_scripts()
+            || inputs.program.is_some()
+            || inputs.is_from_python()
+    }
+
+    /// Whether the model is small enough for a second copy.
+    fn is_small(&self) -> bool {
         let inputs = &self.file.node.inputs;
         let Ok(ModelSpec::Language(_)) = self.file.run.model.parse() else { return true };
         // The weights of a GGUF file would become up to eight times as large.
@@ -81,13 +102,13 @@ impl Keeper {
     }
 
     /// The folder for the model of a node: that of its last stop, or a new one. `None` if the final model has its name already.
-    pub(crate) fn folder_of_node(&self, directory: &Path) -> Option<RunFolder> {
+    pub(crate) fn folder_of_node(&self, directory: &Path) -> Result<Option<RunFolder>> {
         if directory.join(NAME_FILE).exists() {
-            return None;
+            return Ok(None);
         }
         let run = self.file.run.run_id().to_string();
         let earlier = home().ok().and_then(|home| RunFolder::of_unfinished(&home, &run));
-        earlier.or_else(|| self.new_folder())
+        if earlier.is_some() { Ok(earlier) } else { self.new_folder() }
     }
 
     /// For a node: writes the model when the run is finished, or when the node is stopped after some rounds.
@@ -158,7 +179,7 @@ impl Keeper {
             held_out: (self.is_local && !has_scripts && !run.is_black_box())
                 .then(|| describe(&rows, &self.dataset, &run.model, model)),
         };
-        if !self.is_kept() {
+        if self.has_other_copy() && !self.is_small() {
             return exported.and(folder.finish(about));
         }
         folder
@@ -193,6 +214,16 @@ impl Keeper {
                 "the agreed parameters are in {}; --from {} goes on from them",
                 path.display(),
                 folder.name()
+            );
+            return exported;
+        }
+        if let (Some(adapter), Some(weights)) =
+            (lone_adapter(&folder.path), &self.file.node.inputs.weights)
+        {
+            say!(
+                "the adapters are kept as {:?}; use them with `rumormill chat {weights} --adapter {}`",
+                folder.name(),
+                adapter.display()
             );
             return exported;
         }

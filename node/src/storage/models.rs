@@ -194,13 +194,23 @@ impl KeptModel {
 pub fn kept(home: &Path) -> Vec<KeptModel> {
     adopt(home, &home.join("models"));
     let all = ended(&home.join("models"));
-    all.into_iter().filter(|run| run.path.join(MODEL).is_file()).collect()
+    all.into_iter().filter(|run| has_model(&run.path)).collect()
+}
+
+fn has_model(folder: &Path) -> bool {
+    folder.join(MODEL).is_file() || lone_adapter(folder).is_some()
+}
+
+/// The adapters in the folder of a model, if it has nothing else. Such adapters belong to a GGUF file.
+pub(crate) fn lone_adapter(folder: &Path) -> Option<PathBuf> {
+    let adapter = folder.join("adapter");
+    (adapter.is_dir() && !folder.join(MODEL).exists()).then_some(adapter)
 }
 
 /// The name of the last run, if it has ended without a model: it was killed, the disk was full, or its model was too large.
 pub fn last_without_model(home: &Path) -> Option<String> {
     let last = std::fs::read_link(home.join("local")).ok().filter(|path| path.is_dir())?;
-    let is_whole = [MODEL, ABOUT].iter().all(|name| last.join(name).exists());
+    let is_whole = has_model(&last) && last.join(ABOUT).exists();
     (!is_whole && DirectoryLock::acquire(&last).is_ok()).then(|| name_of(&last))
 }
 
@@ -247,7 +257,10 @@ fn remove_killed(all: &Path) {
     let is_dead = |path: &PathBuf| {
         let has = |name| path.join(name).exists();
         // Without a lock, people have made it.
-        has(LOCK_FILE_NAME) && !has(ABOUT) && !has(MODEL) && DirectoryLock::acquire(path).is_ok()
+        has(LOCK_FILE_NAME)
+            && !has(ABOUT)
+            && !has_model(path)
+            && DirectoryLock::acquire(path).is_ok()
     };
     folders.filter(is_dead).for_each(|path| drop(std::fs::remove_dir_all(path)));
 }

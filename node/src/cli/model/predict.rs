@@ -38,6 +38,12 @@ pub(crate) fn run(args: &PredictArgs) -> Result<u8> {
     };
     let of_node = path.join(LOG_NAME).is_file().then(|| exported(&path)).transpose()?;
     let path = of_node.as_ref().map_or(path, |folder| folder.path().join(EXPORT_NAME));
+    if let Some(adapter) = models::lone_adapter(&path) {
+        bail!(
+            "this model has only adapters; name their GGUF file with --model, and add --adapter {}",
+            adapter.display()
+        );
+    }
     if is_language_model(&path) {
         #[cfg(feature = "language")]
         return texts::run(&path, args);

@@ -36,7 +36,7 @@ pub(super) struct Results {
 }
 
 impl Results {
-    pub(super) fn open(args: &LocalArgs, prepared: &Prepared) -> Results {
+    pub(super) fn open(args: &LocalArgs, prepared: &Prepared) -> Result<Results> {
         let file = RunFile {
             run: prepared.manifest.clone(),
             node: args.run.node_settings(),
@@ -48,12 +48,9 @@ impl Results {
             export: args.export.clone(),
             is_local: true,
         };
-        if !keeper.is_kept() && args.export.is_none() {
-            say!("this model is large, so only --export FOLDER would keep it");
-        }
         let has_name = !crate::script::is_trial() && !args.is_interim;
-        let folder = if has_name { keeper.new_folder() } else { None };
-        Results { folder, keeper }
+        let folder = if has_name { keeper.new_folder()? } else { None };
+        Ok(Results { folder, keeper })
     }
 
     pub(super) fn path(&self) -> Option<&Path> {

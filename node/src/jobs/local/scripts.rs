@@ -78,7 +78,7 @@ pub(super) fn run(
     let plan = LocalPlan::of_scripts(args, topology, founders, sessions)?;
     let LocalPlan { args, prepared, .. } = &plan;
     check_faults(&plan)?;
-    let results = Arc::new(Results::open(args, prepared));
+    let results = Arc::new(Results::open(args, prepared)?);
     let manifest = &prepared.manifest;
     let parameters = prepared.task.base.layout().buffers().start;
     let members = plan.members()?;

@@ -46,7 +46,8 @@ pub(super) fn run_plan(mut plan: LocalPlan, remote: &Remote) -> Result<u8> {
     check_faults(&plan)?;
     announce(&plan);
     let members = plan.members()?;
-    let results = (!args.processes).then(|| Arc::new(Results::open(args, prepared)));
+    let results =
+        if args.processes { None } else { Some(Arc::new(Results::open(args, prepared)?)) };
     let runtime = runtime(topology)?;
     let run = |plan: &LocalPlan, results: Option<&Arc<Results>>| {
         if args.processes {

@@ -19,16 +19,19 @@ use rumormill_topology::Topology;
 use tokio::sync::watch;
 
 use crate::daemon::baselines::{VectorDaemon, VectorEnd, VectorProgress};
+use crate::daemon::report::measure::Measure;
 use crate::daemon::report::summary::NodeSummary;
 use crate::driver::Remote;
 use crate::jobs::local::args::{LocalArgs, identity, network, runtime};
 use crate::jobs::local::report::Summary;
 use crate::launch::running::{AbortOnDrop, run_together};
+use crate::member::directory::home;
 use crate::net::NetworkConfig;
 use crate::prepare::prepared::cores;
 use crate::storage::export;
 use crate::storage::file::write_atomically;
 use crate::storage::identity::Identity;
+use crate::storage::models::{About, RunFolder};
 use plan::VectorPlan;
 
 /// Approximate number of samples in a trace.
@@ -40,6 +43,14 @@ pub(crate) fn run(args: &LocalArgs, topology: &Topology, remote: &Remote) -> Res
         (0..topology.node_count()).map(|index| identity(args.run.seed(), index)).collect();
     let cores = cores();
     let plan = VectorPlan::new(args, topology, &identities, cores)?;
+    let kept = match args.export {
+        Some(_) => None,
+        None => Some(
+            home()
+                .and_then(|home| RunFolder::new(&home, &plan.dataset.name))
+                .context("there is no place to keep the model without --export")?,
+        ),
+    };
     plan.announce(topology);
     let started = Instant::now();
     let runtime = runtime(topology)?;
@@ -60,29 +71,36 @@ pub(crate) fn run(args: &LocalArgs, topology: &Topology, remote: &Remote) -> Res
     };
     crate::terminal::report(args.json, &summary, &summary.to_text())?;
     summary.warnings(args).iter().for_each(|warning| say!("warning: {warning}"));
-    if let (Some(folder), Some(first)) = (&args.export, outcomes.first()) {
-        let params = narrow(&first.x);
-        let state = State::from_base(plan.objective.tensors(), params)
-            .context("the model cannot be represented")?;
-        let model = args.run.spec()?.to_string();
-        let origin = export::Provenance {
-            fixed: None,
-            members: None,
-            black_box: None,
-            run: args.algorithm.name().into(),
-            round: plan.duration as u64,
-            model,
-        };
+    let failed = summary.per_node.iter().any(|line| line.out_of_range || !line.missing.is_empty());
+    let state = State::from_base(plan.objective.tensors(), narrow(x[0]));
+    let origin = export::Provenance {
+        fixed: None,
+        members: None,
+        black_box: None,
+        run: args.algorithm.name().into(),
+        round: plan.duration as u64,
+        model: args.run.spec()?.to_string(),
+    };
+    if let Some(folder) = &args.export {
+        let state = state.context("the model cannot be represented")?;
         export::write_folder(folder, &origin, &plan.dataset, &state)?;
         say!("the model of node 0 is in {}", folder.display());
-    } else {
-        say!("only --export FOLDER keeps the model of this algorithm");
+    } else if let (Some(folder), Ok(state)) = (kept, state) {
+        let first = &summary.per_node[0];
+        folder.fill(|path| export::write_folder(path, &origin, &plan.dataset, &state))?;
+        folder.finish(About {
+            data: plan.dataset.name.clone(),
+            quality: Measure::new(&origin.model).quality(first.accuracy, first.loss),
+            model: origin.model,
+            has_failed: failed,
+            ..About::default()
+        })?;
+        say!("the model of node 0 is kept as {:?}", folder.name());
     }
     // The trace is written after the result, so that a full disk loses only the trace.
     if let (Some(path), Some(trace)) = (&args.trace, &trace) {
         write_atomically(path, trace)?;
     }
-    let failed = summary.per_node.iter().any(|line| line.out_of_range || !line.missing.is_empty());
     Ok(u8::from(failed))
 }
 
