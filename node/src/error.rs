@@ -59,6 +59,15 @@ pub enum Error {
     /// The loss is NaN or infinite before any training.
     #[error("the loss is not finite at the initial weights; look for NaN in its data")]
     NotFinite,
+    /// One row makes the loss NaN or infinite, at the initial weights and at later ones.
+    #[error(
+        "the loss is not finite for row {row} (counted from 0), so no minibatch with that row teaches anything; \
+         look for NaN in it, or take it out"
+    )]
+    RowNotFinite {
+        /// The row's number.
+        row: usize,
+    },
     /// The loss has panicked with this message. A node with a data directory can be started again.
     #[error("the loss has panicked: {0}")]
     Panicked(String),

@@ -10,7 +10,7 @@ use crate::base::id::{NodeId, Round, Slot};
 use crate::base::sample::minibatch;
 use crate::model::direction::Basis;
 use crate::model::objective::{Objective, Scratch};
-use crate::model::params::State;
+use crate::model::params::{End, State};
 use crate::run::manifest::Width;
 
 /// A width suffices if its probes have this cosine with those of the next one.
@@ -24,6 +24,9 @@ const SLOTS: u32 = 8;
 
 /// The widest probes that are tried.
 const TRIED_MAX: Width = Width(0);
+
+/// A loss is flat only if it is so on this number of minibatches. Few rows may have a slope.
+const FLAT_MINIBATCHES: u64 = 64;
 
 /// Probes of a base model on a few minibatches.
 pub struct Trials<'a> {
@@ -67,6 +70,28 @@ impl Trials<'_> {
     /// Whether any probe of this width changes the loss.
     pub fn changes_loss(&self, width: Width) -> bool {
         self.grads(width, &mut Scratch::default()).iter().any(|grad| grad.is_normal())
+    }
+
+    /// Whether both ends of the narrowest and the widest probes have exactly the loss of the base
+    /// model, on many minibatches. Then no run can learn. A noisy loss and a saddle are not flat.
+    pub fn is_flat(&self) -> bool {
+        let mut scratch = Scratch::default();
+        let mut rows = vec![0; self.rows as usize];
+        (0..FLAT_MINIBATCHES).map(Round).all(|round| {
+            minibatch(&self.basis.draws, &NodeId([0; 32]), round, self.population, &mut rows);
+            let direction = &self.basis.direction(round, Slot(0));
+            let end =
+                |width: Width, plus| Some(End { direction, epsilon_log2: width.0.into(), plus });
+            let ends = [
+                None,
+                end(Width::USUAL, true),
+                end(Width::USUAL, false),
+                end(TRIED_MAX, true),
+                end(TRIED_MAX, false),
+            ];
+            let losses = self.objective.losses(self.state, &ends, &rows, &mut scratch);
+            losses.iter().all(|loss| *loss == losses[0])
+        })
     }
 
     /// The exponent of the scale that suits the bytes of probes with this width.
@@ -116,7 +141,6 @@ mod tests {
     use super::*;
     use crate::base::id::RunId;
     use crate::model::objective::{Evaluation, Split, TensorSpec};
-    use crate::model::params::End;
 
     const BASIS: Basis = Basis { draws: RunId([1; 32]), pages: 1 };
 
@@ -163,8 +187,12 @@ mod tests {
     }
 
     fn width(loss: fn(&[f32], usize) -> f64) -> Option<Width> {
+        tried(loss, |trials| trials.width())
+    }
+
+    fn tried<T>(loss: fn(&[f32], usize) -> f64, trial: fn(Trials<'_>) -> T) -> T {
         let (objective, state) = with_state(loss);
-        Trials {
+        trial(Trials {
             objective: &objective,
             state: &state,
             basis: BASIS,
@@ -172,8 +200,7 @@ mod tests {
             population: 1,
             rows: 1,
             minibatches: 4,
-        }
-        .width()
+        })
     }
 
     fn squares(weights: impl Iterator<Item = f32>) -> f64 {
@@ -190,6 +217,15 @@ mod tests {
         let in_steps = |weights: &[f32], _| squares(weights.iter().copied()).round();
         assert!((Width(-6)..=Width(-4)).contains(&width(in_steps).unwrap()));
         assert_eq!(width(|_, _| 1.0), None);
+    }
+
+    #[test]
+    fn only_a_loss_that_never_changes_is_flat() {
+        let is_flat = |loss| tried(loss, |trials| trials.is_flat());
+        assert!(is_flat(|_, _| 1.0));
+        assert!(!is_flat(|_, call| f64::from(call == 200)), "a rare change");
+        assert!(!is_flat(|weights, _| f64::from(weights[0] - 1.0).powi(2)), "equal at both ends");
+        assert!(!is_flat(|weights, _| f64::from(weights[0] > 1.5)), "a distant step");
     }
 
     #[test]

@@ -75,3 +75,38 @@ fn an_unfinished_run_of_0_8_0_goes_on() {
         assert_eq!(friend.progress().await.unwrap().members, 2);
     });
 }
+
+/// A loss that is NaN with row 1. With `is_always` false, that is so only after training has begun.
+#[derive(Clone, Copy)]
+struct Spoiled {
+    is_always: bool,
+}
+
+impl Loss for Spoiled {
+    fn initial_weights(&self) -> Vec<f32> {
+        vec![0.0; 2]
+    }
+
+    fn rows(&self) -> usize {
+        1000
+    }
+
+    fn loss(&self, weights: &[f32], rows: &[usize]) -> f64 {
+        if rows.contains(&1) && (self.is_always || weights[0] > 0.5) {
+            return f64::NAN;
+        }
+        Site { weight: 0, rows: 1000 }.loss(weights, rows)
+    }
+}
+
+#[test]
+fn only_a_row_that_is_never_finite_ends_a_run() {
+    async fn train(loss: Spoiled, rounds: u64) -> Result<Vec<f32>, Error> {
+        on_loopback(Run::spsa(loss, 1, rounds).await?, loss).start().await?.finished().await
+    }
+    within_patience(async {
+        let always = train(Spoiled { is_always: true }, ENDLESS).await;
+        assert_eq!(always, Err(Error::RowNotFinite { row: 1 }));
+        assert!(train(Spoiled { is_always: false }, 400).await.unwrap()[0] > 0.5);
+    });
+}

@@ -9,3 +9,5 @@ pub(crate) mod hub;
 pub(crate) mod language;
 #[cfg(feature = "language")]
 mod texts;
+#[cfg(feature = "language")]
+mod whole;

@@ -115,6 +115,16 @@ fn a_label_of_the_test_rows_alone_counts_as_wrong_and_unknown_tokens_are_named()
 }
 
 #[test]
+fn texts_that_the_tokenizer_cannot_read_are_refused() {
+    // Each text is one token, between two marks that the tokenizer knows.
+    let home = with_rows("text,label\n", |row, word| format!("ภาษา{row},{word}"));
+    for flags in ["", " --lora 2"] {
+        let said = home.run(&format!("{RUN} --data rows.csv{flags}"), 1).stderr;
+        assert!(said.contains("100 % of the training rows' tokens are unknown"), "{said}");
+    }
+}
+
+#[test]
 fn a_graph_in_a_file_of_numpy_is_refused_by_that_name() {
     let home = Home::empty();
     fs::write(home.path("graph.npy"), b"\x93NUMPY\x01\x00v\x00{'descr': '<f8'}").unwrap();

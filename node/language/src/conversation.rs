@@ -94,6 +94,14 @@ impl Conversations {
         Ok(tokens)
     }
 
+    /// The number of tokens that are read of each row.
+    ///
+    /// # Errors
+    /// If a row is no [`Example`], or if template or tokenizer refuse it. The error names the row.
+    pub fn lengths(&self, rows: &[String]) -> Result<Vec<usize>, LanguageError> {
+        Ok(self.encode(rows)?.sequences.iter().map(|sequence| sequence.len()).collect())
+    }
+
     /// The parts of a row up to its last answer, as the model reads them. A text is a single answer.
     pub(super) fn pieces(&self, example: &Example) -> Result<Vec<Passage>, String> {
         let messages = &example.messages;

@@ -113,6 +113,22 @@ fn encode(texts: &[String], tokenizer: &Tokenizer, core: &Core) -> Result<Encode
     Ok(encoded)
 }
 
+/// The share of the texts' tokens that are unknown. A classifier's marks and template do not count,
+/// since a whole sentence in an unknown script can be a single token between them.
+fn unknown_share(rows: &Tokens, tokenizer: &Tokenizer, core: &Core) -> f64 {
+    let Some(unknown) = tokenizer.unknown() else { return 0.0 };
+    let mut added = Vec::new();
+    if core.spec.task == LanguageTask::Classify {
+        let empty = encode(&[String::new()], tokenizer, core).unwrap_or_default();
+        added.extend(empty.into_iter().flat_map(|(ids, _)| ids));
+    }
+    let count = |counts: &dyn Fn(&&u32) -> bool| {
+        let all = rows.sequences.iter().flatten().filter(counts).count();
+        all.saturating_sub(rows.sequences.len() * added.iter().filter(counts).count())
+    };
+    (count(&|id| **id == unknown) as f64 / count(&|_| true).max(1) as f64).min(1.0)
+}
+
 /// A training and a test table as tokens, and a cache of hidden states.
 pub(super) struct Texts {
     pub(super) train: Tokens,
@@ -148,10 +164,7 @@ impl Texts {
         let (train, test) = (tokens(&dataset.train)?, tokens(&dataset.test)?);
         let cache = HiddenCache::new(&train, &test, dataset.classes);
         let has_own_rows = core.spec.task == LanguageTask::Causal && core.is_running_text();
-        let all = || train.sequences.iter().flatten();
-        let unknown =
-            tokenizer.unknown().map_or(0, |unknown| all().filter(|id| **id == unknown).count());
-        let unknown_share = unknown as f64 / all().count().max(1) as f64;
+        let unknown_share = unknown_share(&train, tokenizer, core);
         Ok(Texts { train, test, has_own_rows, unknown_share, cache })
     }
 

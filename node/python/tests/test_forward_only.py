@@ -42,9 +42,9 @@ def test_an_error_rate_is_minimized_unless_the_user_keeps_probes_narrow(capsys):
     assert error_after(probe_width=1e-6) > 0.7 and "find no slope" in capsys.readouterr().err
 
 
-def test_a_flat_loss_gets_a_warning_that_points_to_minimize(capsys):
-    rumormill.local({"weight": np.zeros(4)}, lambda rows: 1.0, **SPSA | {"rounds": 8})
-    assert "rumormill.minimize" in capsys.readouterr().err
+def test_a_flat_loss_is_refused_with_a_pointer_to_minimize():
+    with pytest.raises(rumormill.Error, match="would learn nothing.*rumormill.minimize"):
+        rumormill.local({"weight": np.zeros(4)}, lambda rows: 1.0, **SPSA | {"rounds": 8})
 
 
 def test_a_loss_that_is_now_and_then_not_finite_costs_only_those_probes(capsys):
@@ -58,11 +58,11 @@ def test_a_loss_that_is_now_and_then_not_finite_costs_only_those_probes(capsys):
     assert "the loss rose" not in capsys.readouterr().err
 
 
-def test_a_row_whose_loss_is_always_nan_is_named(capsys):
+def test_a_row_whose_loss_is_always_nan_ends_the_run():
     model = {"weight": np.zeros(8)}
 
     def loss(rows):
         return np.mean(np.where(rows == 301, np.nan, (X[rows] @ model["weight"] - LABELS[rows]) ** 2))
 
-    rumormill.local(model, loss, **SPSA | {"rounds": 400})
-    assert capsys.readouterr().err.count("not finite for row 301 ") == 1
+    with pytest.raises(rumormill.Error, match="not finite for row 301 .*take it out"):
+        rumormill.local(model, loss, **SPSA | {"rounds": 400})

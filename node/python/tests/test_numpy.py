@@ -2,8 +2,10 @@
 
 import os
 import queue
+import re
 import signal
 from concurrent.futures import ThreadPoolExecutor
+from pathlib import Path
 
 import numpy as np
 import pytest
@@ -78,11 +80,32 @@ def test_a_run_can_begin_with_an_export():
     assert Plane().local(rounds=2, from_="first")["loss"]["before"] == pytest.approx(first["loss"]["mean"], 1e-4)
 
 
-def test_a_loss_with_random_numbers_of_its_own_is_named(capsys):
-    for generator, is_named in (np.random, False), (np.random.default_rng(1), True):
-        model = {"weights": np.ones(2)}
-        rumormill.local(model, lambda rows, draw=generator.random: 99 + draw(), rows=9, nodes=1, rounds=2, no_page=True)
-        assert ("for the same rows and seed" in capsys.readouterr().err) == is_named
+def test_probes_refuse_a_loss_with_random_numbers_of_its_own():
+    def train(generator, **flags):
+        def loss(rows):
+            return 99 + generator.random()
+
+        rumormill.local({"weights": np.ones(2)}, loss, rows=9, nodes=1, rounds=2, no_page=True, **flags)
+
+    train(np.random)
+    with pytest.raises(rumormill.Error, match="different losses for the same rows and seed"):
+        train(np.random.default_rng(1))
+    train(np.random.default_rng(1), method="spsa", probe_width=0.05)
+
+
+class NoisyPlane(Plane):
+    def loss(self, rows):
+        loss, gradient = super().loss(rows)
+        return loss, {"weights": gradient["weights"] + np.random.default_rng(self.calls).normal(size=40)}
+
+
+def test_gradients_that_do_not_repeat_get_no_audits(capsys):
+    plane = NoisyPlane()
+    rumormill.share(plane.model, plane.loss, rows=ROWS, members=1, rounds=2, data_dir="maker", **LOOPBACK)
+    assert "this run has no audits" in capsys.readouterr().err
+    assert not re.search("audit_permille = [1-9]", Path("run.toml").read_text())
+    with pytest.raises(rumormill.Error, match="audits would exclude you"):
+        plane.local(audits=100)
 
 
 @pytest.mark.parametrize(
@@ -113,6 +136,7 @@ def test_friends_end_with_the_same_weights_and_other_programs_are_refused():
         wider.model["bias"] = np.zeros(1)
         for wrong, says in [
             ([Plane(scale=1.1)], "on rows 0 to 63, the run .*: same data"),
+            ([NoisyPlane()], "different gradients for the same rows and seed, so audits"),
             ([Plane(), 400], "has 320 training rows, the run 400"),
             ([wider], '"bias" of shape .1. in your program, but missing in the run'),
         ]:

@@ -5,6 +5,7 @@ use serde::{Deserialize, Serialize};
 
 use super::objective::{CALL_ROWS_MAX, LossObjective};
 use crate::error::Error;
+use crate::program::spoiled::warn_of;
 
 /// Machines round differently, so values may differ by this part of how much the loss varies. A guess.
 const TOLERANCE: f64 = 1e-3;
@@ -56,7 +57,10 @@ impl Fingerprint {
         let values = Vec::from_iter(values.filter(|value| value.is_finite()));
         objective.works()?;
         if !at_base.is_finite() {
-            objective.search_spoiled(&base.to_weights(), &rows);
+            let batch: Vec<u32> = rows.iter().map(|row| *row as u32).collect();
+            if let Some(row) = objective.spoiling_row(&base.to_weights(), &batch) {
+                warn_of(row);
+            }
             return Err(Error::NotFinite);
         }
         let extreme = |pick: fn(f64, f64) -> f64| values.iter().copied().fold(at_base, pick);

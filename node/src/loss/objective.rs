@@ -10,7 +10,7 @@ use rumormill::model::params::{End, State, TensorSpec};
 
 use super::function::Loss;
 use crate::error::{Error, panic_message};
-use crate::program::spoiled::SpoiledRows;
+use crate::program::spoiled::{SpoiledRows, always_spoils, warn_of};
 
 /// The most rows in one call of the loss, and in an evaluation of the model.
 pub(crate) const CALL_ROWS_MAX: usize = 64;
@@ -89,7 +89,7 @@ impl LossObjective {
         self.initial_weights.len()
     }
 
-    /// Fails if the loss has panicked.
+    /// Fails if the loss has panicked, or a row spoils it.
     pub(crate) fn works(&self) -> Result<(), Error> {
         self.ended.get().cloned().map_or(Ok(()), Err)
     }
@@ -109,12 +109,23 @@ impl LossObjective {
         mean
     }
 
-    /// Looks for the row that has spoiled the loss of these `rows`.
-    pub(super) fn search_spoiled(&self, weights: &[f32], rows: &[usize]) {
-        let loss = |rows: &[u32]| {
-            self.mean(weights, &Vec::from_iter(rows.iter().map(|row| *row as usize)))
-        };
-        self.spoiled.search(&Vec::from_iter(rows.iter().map(|row| *row as u32)), loss, |row| row);
+    /// The row that has spoiled the loss of a `batch`, if it is a new one.
+    pub(super) fn spoiling_row(&self, weights: &[f32], batch: &[u32]) -> Option<u32> {
+        self.spoiled.search(batch, |rows| self.mean_of_batch(weights, rows))
+    }
+
+    fn mean_of_batch(&self, weights: &[f32], batch: &[u32]) -> f64 {
+        self.mean(weights, &Vec::from_iter(batch.iter().map(|row| *row as usize)))
+    }
+
+    /// Ends the training if one row has spoiled this `batch`, and would spoil any other.
+    fn search_spoiled(&self, state: &State, batch: &[u32]) {
+        let Some(row) = self.spoiling_row(&state.to_weights(), batch) else { return };
+        if always_spoils(row, batch, |rows| self.mean_of_batch(&self.initial_weights, rows)) {
+            let _ = self.ended.set(Error::RowNotFinite { row: row as usize });
+        } else {
+            warn_of(row);
+        }
     }
 
     /// At most this number of rows, spread evenly from the first to the last.
@@ -174,7 +185,7 @@ impl Objective for LossObjective {
         let losses =
             Vec::from_iter(losses.into_iter().map(|loss| loss.into_inner().unwrap_or(f64::NAN)));
         if !losses.iter().any(|loss| loss.is_finite()) {
-            self.search_spoiled(&state.to_weights(), &rows);
+            self.search_spoiled(state, batch);
         }
         losses
     }

@@ -3,22 +3,34 @@
 use std::path::Path;
 use std::sync::Arc;
 
-use anyhow::{Result, bail};
+use anyhow::{Result, bail, ensure};
 use rumormill::data::Dataset;
-use rumormill::model::objective::language::LanguageSpec;
+use rumormill::model::objective::language::{CHAT_TOKENS, LanguageSpec};
 use rumormill::model::objective::{ModelSpec, Objective};
 
+use crate::config::gradient::GradientChoice;
 #[cfg(not(feature = "language"))]
 use crate::config::hub::ABSENT;
 use crate::config::inputs::Inputs;
 #[cfg(feature = "language")]
 use {
+    crate::config::busy::busy,
     crate::config::look::look,
     crate::config::scorer::{Absent, RewardProgram},
     rumormill::data::{Features, conversation::Example},
+    rumormill::model::objective::language::LanguageTask,
     rumormill::model::objective::reward::Reward,
-    rumormill_language::{LanguageModel, LinearProbe},
+    rumormill_language::{Conversations, Folder, LanguageModel, LinearProbe},
 };
+
+/// Without `--tokens`, conversations are read whole up to this length. The time of attention grows
+/// with its square, so the user decides on longer ones.
+#[cfg(feature = "language")]
+const FITTED_TOKENS_MAX: usize = 2048;
+
+/// A new run is refused if a larger share of its texts' tokens is unknown.
+#[cfg(feature = "language")]
+const UNKNOWN_SHARE_MAX: f64 = 0.5;
 
 /// The bytes of the safetensors files in the folder of `--weights`. `None` if it is no folder.
 pub fn folder_bytes(inputs: &Inputs) -> Option<u64> {
@@ -43,8 +55,7 @@ pub fn objective(
     };
     let device = inputs.device.unwrap_or_default();
     rumormill_language::memory::huge_pages(true);
-    let folder =
-        rumormill_language::Folder::read(&crate::config::hub::located(Path::new(path))?, &look)?;
+    let folder = Folder::read(&crate::config::hub::located(Path::new(path))?, &look)?;
     if spec.linear_probe.is_some() {
         return Ok(Arc::new(LinearProbe::new(device, &folder, spec, dataset)?));
     }
@@ -67,6 +78,78 @@ pub fn objective(
     };
     let scorer = rumormill_language::scorer(reward, program)?;
     Ok(Arc::new(rumormill_language::RewardedModel::new(device, &folder, spec, dataset, scorer)?))
+}
+
+/// Lets a new run read its conversations whole, unless the user has chosen `--tokens`.
+///
+/// # Errors
+/// The model cannot read them, or they are too long for a default.
+#[cfg(feature = "language")]
+pub(super) fn fit_tokens(spec: &mut ModelSpec, inputs: &Inputs, dataset: &Dataset) -> Result<()> {
+    let (ModelSpec::Language(spec), Some(path), Features::Text(rows)) =
+        (spec, &inputs.weights, &dataset.train.features)
+    else {
+        return Ok(());
+    };
+    if spec.task != LanguageTask::Chat || spec.tokens.is_some() || spec.reward.is_some() {
+        return Ok(());
+    }
+    let folder = Folder::read(&crate::config::hub::located(Path::new(path))?, &look)?;
+    let positions = folder.config.positions;
+    if !folder.config.is_decoder() || positions <= CHAT_TOKENS as usize {
+        return Ok(());
+    }
+    let lengths =
+        busy("counting tokens", || Conversations::load(&folder, positions)?.lengths(rows))?;
+    let longest = lengths.iter().copied().max().unwrap_or(0);
+    ensure!(
+        longest <= FITTED_TOKENS_MAX,
+        "{} of {} conversations have more than {FITTED_TOKENS_MAX} tokens, and cutting them loses answers; read them with \
+         --tokens {longest}, which needs more memory and time, or cut them with a smaller --tokens",
+        lengths.iter().filter(|length| **length > FITTED_TOKENS_MAX).count(),
+        lengths.len()
+    );
+    if longest > CHAT_TOKENS as usize {
+        say!("the model reads up to {longest} tokens of a conversation (--tokens)");
+        spec.tokens = Some(longest as u32);
+    }
+    Ok(())
+}
+
+/// Refuses the length that [`fit_tokens`] has chosen, if this number of `nodes` would lack the memory
+/// for backward passes. They would fall back to probes, and learn far less.
+pub(super) fn check_fitted_tokens(
+    spec: &ModelSpec,
+    objective: &dyn Objective,
+    batch: u32,
+    nodes: usize,
+) -> Result<()> {
+    let ModelSpec::Language(LanguageSpec { tokens: Some(tokens), .. }) = spec else {
+        return Ok(());
+    };
+    let fits = GradientChoice::Backprop.decide(objective, batch as usize, nodes).is_ok();
+    ensure!(
+        fits || !objective.is_differentiable(),
+        "conversations have up to {tokens} tokens, and backward passes on them need more memory than is free; use a \
+         --batch below {batch}, or cut them with --tokens {CHAT_TOKENS}, which loses answers"
+    );
+    Ok(())
+}
+
+/// Refuses a new run whose tokenizer cannot read most of its texts.
+#[cfg(feature = "language")]
+pub(super) fn check_tokenizer(objective: &dyn Objective) -> Result<()> {
+    let objective = objective as &dyn std::any::Any;
+    let of_probe = objective.downcast_ref().map(LinearProbe::unknown_share);
+    let of_model = objective.downcast_ref().map(LanguageModel::unknown_share);
+    let share = of_probe.or(of_model).unwrap_or(0.0);
+    ensure!(
+        share <= UNKNOWN_SHARE_MAX,
+        "{:.0} % of the training rows' tokens are unknown to this model's tokenizer, so it cannot read them; name a model \
+         for their language with --weights, such as a multilingual one, or another --text-column",
+        100.0 * share
+    );
+    Ok(())
 }
 
 /// Adds to a new run's model what its `objective` has measured for all members.
@@ -96,6 +179,18 @@ pub(crate) fn is_head_on_new_decoder(_: &dyn Objective) -> bool {
 /// This build has no language models.
 #[cfg(not(feature = "language"))]
 pub(super) fn complete(_: &mut ModelSpec, _: &dyn Objective) {}
+
+/// This build has no language models.
+#[cfg(not(feature = "language"))]
+pub(super) fn fit_tokens(_: &mut ModelSpec, _: &Inputs, _: &Dataset) -> Result<()> {
+    Ok(())
+}
+
+/// This build has no language models.
+#[cfg(not(feature = "language"))]
+pub(super) fn check_tokenizer(_: &dyn Objective) -> Result<()> {
+    Ok(())
+}
 
 /// This build has no language models.
 ///

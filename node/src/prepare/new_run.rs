@@ -140,9 +140,20 @@ impl RunDescription {
         if let Some(schema) = schema.as_mut().filter(|_| is_for_sites) {
             schema.smoothing = schema.smoothing.max(method::SITES_SMOOTHING);
         }
+        let mut audits = self.audits;
         let (mut loaded, trial_score) = match (&self.loss, program::session(&self.inputs)?) {
             (Some(objective), _) => (loss::load_new(objective, self.shards)?, None),
-            (None, Some(session)) => (program::load_new(self, &session, choice)?, None),
+            (None, Some(session)) => {
+                let (loaded, answers) = program::load_new(self, &session, choice)?;
+                if !answers.repeats && self.audit_permille() > 0 {
+                    say!(
+                        "your program's answers differ for the same rows and seed, so this run has no audits. \
+                         To get them, draw all random numbers from the node's seed"
+                    );
+                    audits = Some(0);
+                }
+                (loaded, None)
+            }
             (None, None) => self.load_files(schema.as_ref(), choice)?,
         };
         let loading_s = began.elapsed().as_secs_f64();
@@ -155,10 +166,19 @@ impl RunDescription {
         let rows = schema.as_ref().map_or(loaded.task.population, |schema| schema.rows as usize);
         let members = founders.count();
         let length = Length::new(self, &loaded, rows, is_for_sites, choice, members);
+        if self.language.tokens.is_none() && choice == GradientChoice::Auto {
+            language::check_fitted_tokens(
+                &loaded.spec,
+                &**loaded.task.objective()?,
+                length.batch,
+                nodes,
+            )?;
+        }
         let manifest = Manifest {
             schema,
             base_halvings,
-            ..self.manifest(method, founders, &loaded, &length)?
+            ..RunDescription { audits, ..self.clone() }
+                .manifest(method, founders, &loaded, &length)?
         };
         // A run that its user has cut short need not reach the trials. Nor need probes, which learn less than their backward passes.
         let uncut = RunDescription { rounds: None, seconds: None, ..self.clone() };
@@ -309,9 +329,11 @@ impl RunDescription {
         }
         let (mut spec, trial_score) =
             busy("choosing a model", || defaults::model(self, named, &dataset, schema, choice));
+        language::fit_tokens(&mut spec, &self.inputs, &dataset)?;
         let (objective, mut base) = busy("preparing model and data", || {
             model(&spec, &dataset, self.seed(), Math::Portable, &self.inputs)
         })?;
+        language::check_tokenizer(&*objective)?;
         language::complete(&mut spec, &*objective);
         if let Some(earlier) = &earlier {
             let parameters =

@@ -20,7 +20,9 @@ use crate::description::RunDescription;
 use crate::prepare::prepared::Loaded;
 use crate::prepare::task::TrainingTask;
 use crate::program::message::Description;
-use crate::program::{Fingerprint, ProgramObjective, Session, check_answers, check_tensors};
+use crate::program::{
+    Answers, Fingerprint, ProgramObjective, Session, check_answers, check_tensors,
+};
 use crate::storage::{checkpoint, weights};
 
 /// Default rows per minibatch.
@@ -44,12 +46,12 @@ pub(crate) fn session(inputs: &Inputs) -> Result<Option<Arc<Session>>> {
         .transpose()
 }
 
-/// The model and the data of a new run.
+/// The model and the data of a new run, and what its program's first answers have shown.
 pub(super) fn load_new(
     asked: &RunDescription,
     session: &Arc<Session>,
     choice: GradientChoice,
-) -> Result<Loaded> {
+) -> Result<(Loaded, Answers)> {
     let (description, batch) = (&session.description, asked.batch.unwrap_or(BATCH));
     let objective = ProgramObjective::new(
         description.tensors(),
@@ -80,16 +82,15 @@ pub(super) fn load_new(
         );
     }
     let only_probes = choice == GradientChoice::Probe;
-    let (fingerprint, has_score) =
+    let (fingerprint, answers) =
         try_out(description, &objective, &base, batch, asked.shards, only_probes)?;
+    let insists_on_audits = asked.audits.is_some_and(|audits| audits > 0);
+    answers.check_repeats(asked.probe_width.unwrap_or_default(), insists_on_audits)?;
     let dataset = Arc::new(described(Some(description)));
     let task = TrainingTask::new(Arc::new(objective), &dataset, base);
-    Ok(Loaded {
-        dataset,
-        data_hash: serde_json::to_string(&fingerprint)?,
-        spec: ModelSpec::Program { has_score },
-        task,
-    })
+    let data_hash = serde_json::to_string(&fingerprint)?;
+    let spec = ModelSpec::Program { has_score: answers.has_score };
+    Ok((Loaded { dataset, data_hash, spec, task }, answers))
 }
 
 /// The model and the data of an existing run. If this node has a program, it must be like that of the run's creator.
@@ -104,9 +105,12 @@ pub(super) fn load(file: &RunFile, shards: Shards) -> Result<Loaded> {
     let objective = ProgramObjective::new(tensors.clone(), session.clone(), run);
     if let Some(description) = description {
         check_tensors(&description.tensors(), &tensors, "program")?;
-        let only_probes = run.method == MethodKind::Spsa;
-        let (own, _) = try_out(description, &objective, &base, run.batch, shards, only_probes)?;
+        let only_probes =
+            run.method == MethodKind::Spsa || node.part.gradient == GradientChoice::Probe;
+        let (own, answers) =
+            try_out(description, &objective, &base, run.batch, shards, only_probes)?;
         own.check(&serde_json::from_str(&run.data_hash).context("run.data_hash")?)?;
+        answers.check_repeats(run.probe_width(), run.subspace.audit_permille > 0)?;
     }
     let dataset = Arc::new(described(description));
     let task = TrainingTask::new(Arc::new(objective), &dataset, base);
@@ -133,7 +137,7 @@ pub(crate) fn continued_data_hash(run: &Manifest) -> Result<String> {
     }
 }
 
-/// Checks a program. Returns its fingerprint, and whether it has a score.
+/// Checks a program. Returns its fingerprint, and what its answers have shown.
 fn try_out(
     description: &Description,
     objective: &ProgramObjective,
@@ -141,13 +145,14 @@ fn try_out(
     batch: u32,
     shards: Shards,
     only_probes: bool,
-) -> Result<(Fingerprint, bool)> {
+) -> Result<(Fingerprint, Answers)> {
     let lacks_labels = matches!(shards, Shards::Dirichlet(_)) && description.labels.is_empty();
     ensure!(
         !lacks_labels,
         "--shards {shards} needs the class of each row; let your program name its labels"
     );
     let rows: Vec<u32> = (0..batch.clamp(1, description.rows)).collect();
+    objective.keep_base(base);
     busy("checking the program", || {
         let fingerprint = Fingerprint::take(description, objective, base)?;
         Ok((

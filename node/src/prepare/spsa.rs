@@ -1,6 +1,6 @@
 //! A new run of SPSA: the size of its first rounds, the width of its probes, and what the user is told of them.
 
-use anyhow::Result;
+use anyhow::{Result, ensure};
 use rumormill::base::id::RunId;
 use rumormill::data::balance::{Balance, are_even, class_counts, have_large_tail};
 use rumormill::data::shard::Shards;
@@ -142,6 +142,16 @@ pub(super) fn probes_whole_model(run: &Prepared) -> bool {
 /// The width that suits a program's loss on this number of `rows`, unless one is `given`.
 fn program_width(run: &Prepared, rows: u32, given: Option<Width>) -> Result<Width> {
     let width = run.tried_width(rows, given)?;
+    if width.is_none() && given.is_none() {
+        let trials = run.trials(rows)?;
+        let is_flat = busy("trying widths of probes", || trials.is_flat());
+        run.works()?;
+        ensure!(
+            !is_flat,
+            "no probe up to a width of 1 changes your loss, so the run would learn nothing; compute the loss from the model's \
+             present weights. If it moves only in larger steps, use rumormill.minimize or --minimize"
+        );
+    }
     if width.is_none() {
         say!(
             "warning: the probes find no slope in your loss, so the run will learn little or nothing; \

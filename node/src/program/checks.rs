@@ -3,13 +3,56 @@
 use anyhow::{Result, bail, ensure};
 use rumormill::model::objective::{Objective, Scratch, Split};
 use rumormill::model::params::{State, TensorSpec};
+use rumormill::run::manifest::Width;
 
 use super::ProgramObjective;
 
 /// Two losses of the same question may differ by this part. GPUs add in any order.
 const REPEATED_TOLERANCE: f64 = 1e-4;
 
-/// Asks a program each kind of question on a minibatch of these training rows. Returns whether it scores held-out rows.
+/// Two gradients of the same question may be apart by this part of their length. Audits compare
+/// directions, and these still correlate with 0.95.
+const GRADIENT_TOLERANCE: f64 = 0.3;
+
+/// What the first answers of a program have shown.
+#[derive(Clone, Copy, Debug)]
+pub struct Answers {
+    /// Whether it scores held-out rows.
+    pub has_score: bool,
+    /// Whether the node measures with probes, and not with the program's gradients.
+    pub is_probed: bool,
+    /// Whether what the node measures is the same for the same rows and seed.
+    pub repeats: bool,
+}
+
+impl Answers {
+    /// Refuses a program that does not repeat, if the run depends on that. Probes of the usual width
+    /// would measure mostly its noise, and audits would take it for a lie.
+    ///
+    /// # Errors
+    /// The cause and its remedies.
+    pub fn check_repeats(self, width: Width, has_audits: bool) -> Result<()> {
+        if self.repeats {
+            return Ok(());
+        }
+        let measured = if self.is_probed { "losses" } else { "gradients" };
+        let cause = format!("your program finds different {measured} for the same rows and seed");
+        let remedy =
+            "draw all random numbers from the node's seed (in Python: from the default generators)";
+        ensure!(
+            !self.is_probed || width > Width::USUAL,
+            "{cause}, so probes would measure noise; {remedy}. For noise that no seed repeats, use rumormill.minimize or \
+             --minimize, or make a run with --method spsa and a wide --probe-width, such as 0.05"
+        );
+        ensure!(
+            !has_audits,
+            "{cause}, so audits would exclude you as a liar; {remedy}, or let the creator make a run with --audits 0"
+        );
+        Ok(())
+    }
+}
+
+/// Asks a program each kind of question on a minibatch of these training rows.
 /// If the node `only_probes`, it asks for no gradient.
 ///
 /// # Errors
@@ -19,15 +62,15 @@ pub fn check_answers(
     base: &State,
     rows: &[u32],
     only_probes: bool,
-) -> Result<bool> {
-    let needs_gradient = program.is_differentiable() && !only_probes;
+) -> Result<Answers> {
+    let is_probed = only_probes || !program.is_differentiable();
     let mut scratch = Scratch::default();
     let held_out = program.rows(Split::Sample);
     let judged = program.mean_at(base, &held_out[..rows.len().min(held_out.len())]);
     let mut gradient = vec![0.0; base.layout().dim()];
-    let first = match needs_gradient {
-        true => program.grads(base, rows, &mut gradient, &mut scratch),
-        false => program.losses(base, &[None], rows, &mut scratch)[0],
+    let first = match is_probed {
+        true => program.losses(base, &[None], rows, &mut scratch)[0],
+        false => program.grads(base, rows, &mut gradient, &mut scratch),
     };
     let second = program.losses(base, &[None], rows, &mut scratch)[0];
     program.works()?;
@@ -35,16 +78,23 @@ pub fn check_answers(
         first.is_finite() && judged.loss.is_some(),
         "your program finds no finite loss before any training; look for NaN in its data"
     );
-    if (first - second).abs() > REPEATED_TOLERANCE * first.abs() {
-        tracing::warn!(
-            "your program finds the losses {first:.6} and {second:.6} for the same rows and seed, so probes and audits fail; \
-     draw all random numbers from the node's seed (in Python: from the default generators)"
-        );
-    }
-    if needs_gradient {
+    let is_noisy = if is_probed {
+        (first - second).abs() > REPEATED_TOLERANCE * first.abs()
+    } else {
         check_gradient(base, &gradient)?;
-    }
-    Ok(judged.score.is_some())
+        let mut again = vec![0.0; gradient.len()];
+        let loss = program.grads(base, rows, &mut again, &mut scratch);
+        program.works()?;
+        loss.is_finite() && are_apart(&gradient, &again)
+    };
+    Ok(Answers { has_score: judged.score.is_some(), is_probed, repeats: !is_noisy })
+}
+
+fn are_apart(first: &[f32], second: &[f32]) -> bool {
+    let square = |value: f32| f64::from(value).powi(2);
+    let distance: f64 = first.iter().zip(second).map(|(a, b)| square(a - b)).sum();
+    let length: f64 = first.iter().copied().map(square).sum();
+    distance.sqrt() > GRADIENT_TOLERANCE * length.sqrt()
 }
 
 fn check_gradient(base: &State, gradient: &[f32]) -> Result<()> {

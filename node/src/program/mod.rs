@@ -19,7 +19,7 @@ use std::time::Duration;
 
 use anyhow::{Result, anyhow};
 
-pub use checks::{check_answers, check_tensors};
+pub use checks::{Answers, check_answers, check_tensors};
 pub use fingerprint::Fingerprint;
 pub use objective::ProgramObjective;
 pub use session::Session;

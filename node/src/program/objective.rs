@@ -1,7 +1,7 @@
 //! A program as an [`Objective`], so that protocol and daemon need not know it.
 
 use std::collections::VecDeque;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
 use anyhow::{Result, anyhow};
 use parking_lot::Mutex;
@@ -12,13 +12,17 @@ use rumormill::run::manifest::Manifest;
 use super::Session;
 use super::message::{Query, Reply};
 use super::session::ModelPoint;
-use super::spoiled::SpoiledRows;
+use super::spoiled::{SpoiledRows, always_spoils, warn_of};
+use crate::error::Error;
 
 /// Minibatches of held-out rows that are evaluated while the model trains.
 const SAMPLE_BATCHES: usize = 4;
 
 /// Number of evaluations that are remembered. Nodes of one process are at most a few heights apart.
 const KNOWN_MAX: usize = 8;
+
+/// The base model is kept only up to this size. A copy needs four bytes per parameter.
+const KEPT_PARAMETERS_MAX: usize = 1 << 24;
 
 /// The model of a program.
 pub struct ProgramObjective {
@@ -32,6 +36,10 @@ pub struct ProgramObjective {
     /// The last evaluations, by the hash of model and rows. All nodes of a process ask for the same ones.
     known: Mutex<VecDeque<(blake3::Hash, Reply)>>,
     spoiled: SpoiledRows,
+    /// See [`ProgramObjective::keep_base`].
+    base: OnceLock<State>,
+    /// The row that has ended the training, by the user's number for it.
+    fatal_row: OnceLock<u32>,
 }
 
 impl ProgramObjective {
@@ -49,6 +57,15 @@ impl ProgramObjective {
             seeds_steps,
             known: Mutex::default(),
             spoiled: SpoiledRows::default(),
+            base: OnceLock::new(),
+            fatal_row: OnceLock::new(),
+        }
+    }
+
+    /// Keeps the run's base model, which tells a row with NaN from a model that has diverged.
+    pub(crate) fn keep_base(&self, base: &State) {
+        if base.layout().dim() <= KEPT_PARAMETERS_MAX {
+            self.base.get_or_init(|| base.clone());
         }
     }
 
@@ -64,13 +81,21 @@ impl ProgramObjective {
             .unwrap_or_default()
     }
 
-    /// Looks for the row that has spoiled a `batch` of training rows.
+    /// Ends the training if one row has spoiled this `batch`, and would spoil any other.
     fn search_spoiled(&self, state: &State, batch: &[u32]) {
-        let point = ModelPoint { state, end: None };
-        let ask = |rows: &[u32]| self.ask(Query::Loss { rows, seed: 0 }, point, &mut []);
-        let number = |row| ask(&vec![row; batch.len()]).row.unwrap_or(row);
-        if self.failure().is_none() {
-            self.spoiled.search(batch, |rows| ask(rows).loss.unwrap_or(f64::NAN), number);
+        if self.failure().is_some() {
+            return;
+        }
+        let ask = |state: &State, rows: &[u32]| {
+            self.ask(Query::Loss { rows, seed: 0 }, ModelPoint { state, end: None }, &mut [])
+        };
+        let loss = |state: &State, rows: &[u32]| ask(state, rows).loss.unwrap_or(f64::NAN);
+        let Some(row) = self.spoiled.search(batch, |rows| loss(state, rows)) else { return };
+        let number = ask(state, &vec![row; batch.len()]).row.unwrap_or(row);
+        if self.base.get().is_some_and(|base| always_spoils(row, batch, |rows| loss(base, rows))) {
+            let _ = self.fatal_row.set(number);
+        } else {
+            warn_of(number);
         }
     }
 
@@ -197,7 +222,9 @@ impl Objective for ProgramObjective {
     fn failure(&self) -> Option<String> {
         const ABSENT: &str = "this run trains the model of a program, which each member starts itself: ask the run's creator for it, \
      read it, and name it with --program 'COMMAND', or use rumormill.join in Python";
-        self.session.as_ref().map_or(Some(ABSENT.into()), |session| session.failure())
+        let Some(session) = &self.session else { return Some(ABSENT.into()) };
+        let of_row = |row: &u32| Error::RowNotFinite { row: *row as usize }.to_string();
+        session.failure().or_else(|| self.fatal_row.get().map(of_row))
     }
 
     fn finish(&self, state: &State) -> Option<State> {

@@ -5,7 +5,7 @@ use parking_lot::Mutex;
 /// The most searches. A model that has diverged spoils all minibatches, and no row is to blame.
 const SEARCHES_MAX: usize = 16;
 
-/// The rows that the user was told of.
+/// The rows that were found so far.
 #[derive(Debug, Default)]
 pub(crate) struct SpoiledRows(Mutex<Searched>);
 
@@ -16,32 +16,37 @@ struct Searched {
 }
 
 impl SpoiledRows {
-    /// Names the row that has spoiled a `batch`, unless one of its rows was named before. `loss` is that of any rows,
-    /// and `number` says what the user calls a row.
-    pub(crate) fn search(
-        &self,
-        batch: &[u32],
-        loss: impl FnMut(&[u32]) -> f64,
-        number: impl FnOnce(u32) -> u32,
-    ) {
+    /// The row that has spoiled a `batch`, unless one of its rows was found before. `loss` is that of
+    /// any rows.
+    pub(crate) fn search(&self, batch: &[u32], loss: impl FnMut(&[u32]) -> f64) -> Option<u32> {
         let mut searched = self.0.lock();
         if searched.times >= SEARCHES_MAX || batch.iter().any(|row| searched.found.contains(row)) {
-            return;
+            return None;
         }
         searched.times += 1;
-        if let Some(row) = culprit(batch, loss) {
-            searched.found.push(row);
-            let row = number(row);
-            say!(
-                "warning: your loss is not finite for row {row} (counted from 0), so no minibatch with that row teaches anything; \
-                 look for NaN in it, or take it out"
-            );
-        }
+        let row = culprit(batch, loss)?;
+        searched.found.push(row);
+        Some(row)
     }
 }
 
-/// A row whose loss is not finite twice, while that of others is. Each call has as many rows as the
-/// batch, since some layers refuse few.
+/// Whether a `row` that has spoiled a `batch` does so at the first weights, too, which have this
+/// `loss`. Then training has not caused it, and no rollback mends it.
+pub(crate) fn always_spoils(row: u32, batch: &[u32], mut loss: impl FnMut(&[u32]) -> f64) -> bool {
+    let alone = vec![row; batch.len()];
+    !loss(&alone).is_finite() && !loss(batch).is_finite()
+}
+
+/// Names a row that has spoiled a minibatch, by the user's number for it.
+pub(crate) fn warn_of(row: u32) {
+    say!(
+        "warning: with the present weights, your loss is not finite for row {row} (counted from 0), so minibatches with that \
+         row teach nothing; look for NaN, an overflow or a logarithm of zero"
+    );
+}
+
+/// A row whose loss is not finite, alone and beside a row whose own loss is. Each call has as many
+/// rows as the batch, since some layers refuse few.
 fn culprit(batch: &[u32], mut loss: impl FnMut(&[u32]) -> f64) -> Option<u32> {
     let mut is_finite = |rows: &[u32]| {
         loss(&Vec::from_iter(rows.iter().copied().cycle().take(batch.len()))).is_finite()
@@ -52,9 +57,12 @@ fn culprit(batch: &[u32], mut loss: impl FnMut(&[u32]) -> f64) -> Option<u32> {
         rows = if is_finite(first) { second } else { first };
     }
     let row = *rows.first()?;
+    if is_finite(rows) {
+        return None;
+    }
     let mut others = batch.iter().filter(|other| **other != row).take(3);
-    (!is_finite(rows) && !is_finite(rows) && others.any(|other| is_finite(&[*other])))
-        .then_some(row)
+    let sound = *others.find(|other| is_finite(&[**other]))?;
+    (!is_finite(&[row, sound])).then_some(row)
 }
 
 #[cfg(test)]
@@ -73,5 +81,8 @@ mod tests {
         assert_eq!(culprit(&batch, with(&[10, 22])), Some(10));
         assert_eq!(culprit(&batch, with(&[])), None);
         assert_eq!(culprit(&batch, |_| f64::NAN), None);
+        // A mean over labeled rows has no value for an unlabeled row alone.
+        let labeled = |rows: &[u32]| if rows.contains(&11) { 1.0 } else { f64::NAN };
+        assert_eq!(culprit(&batch, labeled), None);
     }
 }

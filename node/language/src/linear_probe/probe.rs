@@ -105,6 +105,11 @@ impl LinearProbe {
         &self.head
     }
 
+    /// The share of the training texts' tokens that the tokenizer does not know.
+    pub fn unknown_share(&self) -> f64 {
+        self.frozen.model().unknown_share()
+    }
+
     /// Whether its model is a decoder that no earlier run has given a head for these classes.
     pub fn is_on_new_decoder(&self) -> bool {
         self.earlier.is_none() && self.answers_in_words

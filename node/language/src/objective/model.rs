@@ -129,6 +129,11 @@ impl LanguageModel {
         &self.core.spec
     }
 
+    /// The share of the training texts' tokens that the tokenizer does not know.
+    pub fn unknown_share(&self) -> f64 {
+        self.texts.unknown_share
+    }
+
     /// Whether a state has the trained tensors of this model.
     pub fn has(&self, state: &State) -> bool {
         let tensors = state.layout().tensors();

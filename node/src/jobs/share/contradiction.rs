@@ -81,8 +81,13 @@ fn in_model(
             let ModelSpec::Language(asked) = args.spec()? else { return Ok(None) };
             // These defaults follow from weights and data.
             let head = if asked.head == Head::Both { ours.head } else { asked.head };
-            let asked =
-                LanguageSpec { lora: args.language.lora.unwrap_or(ours.lora), head, ..asked };
+            let tokens = asked.tokens.or(ours.tokens);
+            let asked = LanguageSpec {
+                lora: args.language.lora.unwrap_or(ours.lora),
+                head,
+                tokens,
+                ..asked
+            };
             let is_open = args.language.lora.is_none()
                 && args.language.stages.is_none()
                 && asked.allows_linear_probe();
