@@ -431,7 +431,7 @@ fn byte_standardization(values: &Array2<u8>) -> (f32, f32) {
 }
 
 /// `(scale, offset)` that give numbers mean 0 and standard deviation 1. Missing numbers do not count.
-fn standardization(numbers: impl Iterator<Item = f64> + Clone) -> (f64, f64) {
+pub(super) fn standardization(numbers: impl Iterator<Item = f64> + Clone) -> (f64, f64) {
     let known = numbers.filter(|number| !number.is_nan());
     let count = known.clone().count().max(1) as f64;
     let mean = known.clone().sum::<f64>() / count;

@@ -7,6 +7,7 @@ use serde::Deserialize;
 use unicode_normalization::UnicodeNormalization;
 
 use super::kind::DecimalMark;
+use super::labels::Spellings;
 use super::sheet::SAMPLE;
 
 /// Minimum number of rows below a line of names that nothing but its label gives away.
@@ -33,6 +34,15 @@ pub struct Columns {
     pub ignored: Vec<String>,
     /// What separates the decimals of numbers. `None` if the file decides.
     pub decimal: Option<DecimalMark>,
+    /// What settles doubts about single columns.
+    pub hints: Hints,
+    /// The same for a file of held-out rows that is new to its run, in addition.
+    pub of_new_test: Option<Hints>,
+    /// Whether labels that are nearly the same are one class. `None` if the labels decide.
+    pub spellings: Option<Spellings>,
+    /// Whether a table is read as releases up to 0.8.0 did it: row numbers are features, -999 is a
+    /// number, each spelling is a class, and equal rows are always held out together.
+    pub is_literal: bool,
     /// Whether the labels are numbers to predict.
     pub has_targets: bool,
     /// Whether a summary of the rows leaves this machine. Then a file is refused if an ignored column would be in it.
@@ -45,6 +55,26 @@ pub struct Columns {
     /// The columns of texts that a model was trained on
     /// ([`TableHead::texts`](crate::TableHead::texts)). They count unless `text` names others.
     pub trained_texts: Vec<String>,
+}
+
+/// What the user says about columns that look like a mistake.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Hints {
+    /// Columns that are right as they are, by name or by number from 1.
+    pub trusted: Vec<String>,
+    /// Cells that stand for a missing value: `VALUE` in all columns, or `COLUMN=VALUE`.
+    pub missing_values: Vec<String>,
+}
+
+impl Hints {
+    /// The hints in two lists whose entries are separated by commas.
+    pub fn new(trusted: Option<&str>, missing_values: Option<&str>) -> Hints {
+        let entries = |list: Option<&str>| {
+            let entries = list.unwrap_or_default().split(',').map(str::trim);
+            entries.filter(|entry| !entry.is_empty()).map(String::from).collect()
+        };
+        Hints { trusted: entries(trusted), missing_values: entries(missing_values) }
+    }
 }
 
 impl Columns {
@@ -152,10 +182,15 @@ pub(super) fn unit_in_name(name: &str) -> Option<&str> {
     Some(unit).filter(|unit| !unit.is_empty())
 }
 
+/// Whether these are two ways to write one unit.
+pub(super) fn is_same_unit(a: &str, b: &str) -> bool {
+    let plain = |unit: &str| unit.replace(['°', ' ', '.'], "").to_lowercase();
+    plain(a) == plain(b)
+}
+
 /// A warning if a column has another unit in a file than in the `run`.
 pub(super) fn other_unit(column: &str, own: Option<&str>, run: Option<&str>) -> Option<String> {
-    let plain = |unit: &str| unit.replace(['°', ' ', '.'], "").to_lowercase();
-    let (own, run) = own.zip(run).filter(|(own, run)| plain(own) != plain(run))?;
+    let (own, run) = own.zip(run).filter(|(own, run)| !is_same_unit(own, run))?;
     let [column, own, run] = [column, own, run].map(super::excerpt);
     Some(format!(
         "warning: column {column} is in {own} here, but the model's is in {run}; nothing is converted, so write it in {run}"

@@ -250,6 +250,12 @@ impl DataFile {
 
     /// Its table. In a table `of_numbers`, blanks can separate the cells of a text.
     pub(super) fn sheet(&self, columns: &Columns, of_numbers: bool) -> Result<Sheet<'_>, String> {
+        let sheet = self.whole_sheet(columns, of_numbers)?;
+        let keeps_first_line = columns.is_literal || columns.header == Some(false);
+        Ok(if keeps_first_line { sheet } else { sheet.without_narrow_titles() })
+    }
+
+    fn whole_sheet(&self, columns: &Columns, of_numbers: bool) -> Result<Sheet<'_>, String> {
         match self.format {
             #[cfg(not(feature = "tables"))]
             Some(FileFormat::Workbook | FileFormat::Parquet) => Err(archive::ABSENT.into()),

@@ -18,11 +18,19 @@ const TEXTS_MAX: usize = 2000;
 /// Of a smaller table, no row is held out unless its hash says so.
 const ROWS_MIN: usize = 20;
 
+/// With this many copies of a row on average, a table has few kinds of rows. Fewer copies may come
+/// from a file that was appended to itself, or from oversampling.
+const COPIES_MIN: usize = 5;
+
+/// Up to this number of different rows, a table of categories has few kinds of rows in any case.
+const KINDS_MAX: usize = 100;
+
 /// Splits a table into rows to train on and rows to hold out, or `None` when either is empty.
 ///
 /// The BLAKE3 hash of a row's values decides. A row is held out if the first eight bytes of the hash, as a
 /// little-endian number, are a multiple of five, or of a larger number if there are 12,000 texts or more. So the split
-/// does not depend on the order of the rows. Rows of equal values are never on both sides.
+/// does not depend on the order of the rows. Rows of equal values are not on both sides, unless the
+/// table [has few kinds of rows](has_few_kinds). Then a fifth of each kind is held out.
 ///
 /// If `has_classes`, no class is held out as a whole. Of such a class, the row with the smallest hash stays in training.
 /// If a table has so few different rows that none is chosen, those with the largest hash are.
@@ -43,7 +51,10 @@ pub(super) fn split_own(raw: &Raw, has_classes: bool) -> Option<(Raw, Raw)> {
 fn by_hash(raw: &Raw, has_classes: bool) -> Option<[Vec<usize>; 2]> {
     let rows =
         rumormill_base::progress::through("the choice of held-out rows", 0..raw.labels.len());
-    let hashes: Vec<u64> = rows.map(|row| hash(&raw.values, row)).collect();
+    let mut hashes: Vec<u64> = rows.map(|row| hash(&raw.values, row)).collect();
+    if raw.head.is_mended && has_few_kinds(&raw.values, &hashes) {
+        count_copies(&mut hashes, &raw.labels);
+    }
     let part = match &raw.values {
         Values::Texts(texts) => PART.max((texts.len() / TEXTS_MAX) as u64),
         _ => PART,
@@ -69,6 +80,34 @@ fn by_hash(raw: &Raw, has_classes: bool) -> Option<[Vec<usize>; 2]> {
         (0..hashes.len()).filter(|&row| is_held(&hashes[row]) == out).collect()
     };
     Some([rows(false), rows(true)]).filter(|parts| !parts.iter().any(Vec::is_empty))
+}
+
+/// Whether most rows repeat because few different ones are possible. New rows will then be of the
+/// same kinds, so a model must see each kind.
+fn has_few_kinds(values: &Values, hashes: &[u64]) -> bool {
+    let mut sorted = hashes.to_vec();
+    sorted.sort_unstable();
+    let kinds = sorted.chunk_by(u64::eq).count();
+    let singles = sorted.chunk_by(u64::eq).filter(|copies| copies.len() == 1).count();
+    let are_categories = match values {
+        Values::Texts(_) => return false,
+        Values::Bytes(_) => true,
+        Values::Numbers(numbers) => numbers.iter().all(|n| n.is_nan() || n.fract() == 0.0),
+    };
+    2 * singles < hashes.len()
+        && (hashes.len() >= COPIES_MIN * kinds || (are_categories && kinds <= KINDS_MAX))
+}
+
+/// Adds 0, 1, 2, … to the hashes of equal rows, in the order of their labels.
+fn count_copies(hashes: &mut [u64], labels: &[String]) {
+    let mut rows: Vec<(u64, &String, usize)> =
+        (0..hashes.len()).map(|row| (hashes[row], &labels[row], row)).collect();
+    rows.sort_unstable();
+    for copies in rows.chunk_by(|a, b| a.0 == b.0) {
+        for (copy, (hash, _, row)) in (0..).zip(copies) {
+            hashes[*row] = hash.wrapping_add(copy);
+        }
+    }
 }
 
 /// Splits running text: its last fifth is held out. So both parts stay whole. A text of one row is not split.

@@ -179,6 +179,14 @@ pub(super) struct Clues {
 
 const ORDERS: [Order; 3] = [Order::Year, Order::Day, Order::Month];
 
+/// What people should know of a column whose cells are no plain numbers.
+pub(super) enum Remark {
+    /// How it is read.
+    Note(String),
+    /// Why its numbers cannot be read, and what helps.
+    Loss(String),
+}
+
 /// Why a column cannot be read. Cells are given with their rows, counted from 0.
 #[derive(Clone, Debug, PartialEq)]
 pub(super) enum Unclear {
@@ -342,22 +350,28 @@ impl Clues {
     }
 
     /// What people should know if the column is read as this kind: which of its cells are no plain numbers, and what follows.
-    pub(super) fn doubt(&self, kind: &Kind) -> Option<String> {
+    pub(super) fn remark(&self, kind: &Kind) -> Option<Remark> {
+        let has_digit = |cell: &str| cell.contains(|letter: char| letter.is_ascii_digit());
         let stray = self.stray.as_ref().map(|(_, cell)| super::excerpt(cell));
         match (kind, stray) {
-            (Kind::Number, Some(cell)) if !cell.contains(':') => {
-                Some(format!("has limits such as {cell:?}, which count as their numbers"))
-            }
-            (Kind::Text, Some(cell)) if cell.starts_with(['[', '{']) => Some(format!(
-                "is nested, with cells such as {cell:?}, so it is left out; give each of their elements a column of its own"
-            )),
+            (Kind::Number, Some(cell)) if !cell.contains(':') => Some(Remark::Note(format!(
+                "has limits such as {cell:?}, which count as their numbers"
+            ))),
+            (Kind::Text, Some(cell)) if is_list_of_numbers(&cell) => Some(Remark::Loss(format!(
+                "is nested, with cells such as {cell:?}; give each element a column of its own"
+            ))),
             (Kind::Text, _) if 2 * self.strays > self.cells => None,
-            (Kind::Text, Some(cell)) => {
-                Some(format!("has numbers, but also cells such as {cell:?}, so it is left out"))
+            // Codes such as tickets have digits, and remarks among measurements have none.
+            (Kind::Text, Some(cell)) if !self.stray_words.iter().any(|word| has_digit(word)) => {
+                Some(Remark::Loss(format!(
+                    "has numbers, but also cells such as {cell:?}; if these are no values, list \
+                     them with --missing-values"
+                )))
             }
-            (Kind::Text, None) => {
+            // Capitals after a number are codes, as in the seat 12A.
+            (Kind::Text, None) if self.units.iter().any(|unit| *unit != unit.to_uppercase()) => {
                 let units = super::listed(self.units.iter().cloned());
-                Some(format!("has numbers in several units ({units}), so it is left out"))
+                Some(Remark::Loss(format!("has numbers in several units ({units}); convert them")))
             }
             _ => None,
         }
@@ -471,6 +485,12 @@ impl Clues {
             _ => Ok(column),
         }
     }
+}
+
+/// Whether a cell begins like `[0.5, 2]`.
+fn is_list_of_numbers(cell: &str) -> bool {
+    let first = cell.strip_prefix('[').and_then(|list| list.split([',', ' ', ']']).next());
+    first.is_some_and(|first| first.parse::<f64>().is_ok()) && !cell.ends_with(')')
 }
 
 /// The place of a cell among known words. Another spelling fits if it fits only one of them.

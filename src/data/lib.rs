@@ -33,6 +33,7 @@ pub mod founders;
 pub mod holdout;
 pub mod idx;
 pub mod kind;
+pub mod labels;
 pub mod libsvm;
 pub mod schema;
 pub mod shard;
@@ -44,7 +45,7 @@ pub mod tabular;
 pub mod text;
 
 pub use assembly::{AssembleError, SCORES};
-pub use classes::{doubts as class_doubts, respell};
+pub use classes::{are_hardly_classes, respell};
 
 /// Maximum number of classes. With more, the labels are probably the target of a regression.
 pub const CLASSES_MAX: usize = 1000;
@@ -146,6 +147,19 @@ pub struct ModelInput<'a> {
     pub features: usize,
     /// What the rows are read for.
     pub purpose: Purpose,
+    /// Its classes, if they are known.
+    pub classes: &'a [String],
+    /// The mean and the standard deviation of each feature in its training rows, if they are known.
+    /// A single pair stands for all features.
+    pub scales: &'a [(f64, f64)],
+}
+
+impl ModelInput<'_> {
+    /// The mean and the standard deviation of a feature, unless it was constant.
+    fn scale(&self, feature: usize) -> Option<(f64, f64)> {
+        let scale = self.scales.get(if self.scales.len() == 1 { 0 } else { feature })?;
+        Some(*scale).filter(|(_, deviation)| deviation.is_normal())
+    }
 }
 
 /// Why rows are read with the columns of a model.
@@ -181,9 +195,31 @@ pub struct TableHead {
     /// Whether the indices of a LIBSVM file start at 0.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub from_zero: bool,
+    /// Whether mistakes in the table were mended or refused. Models and runs of releases up to 0.8.0
+    /// lack this mark, and their tables are read [literally](cells::Columns::is_literal).
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_mended: bool,
+    /// Whether the first column was left out as row numbers or identifiers.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_numbered: bool,
+    /// The cells that are codes for missing values, or that only look so.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub codes: Vec<Code>,
     /// The columns of texts: their names, or their numbers from 1. They are no part of a run's schema.
     #[serde(skip)]
     pub texts: Vec<String>,
+}
+
+/// A cell that may stand for a missing value, such as -999.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Code {
+    /// The name of its column, or the column's number from 1. `None` for all columns.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub column: Option<String>,
+    /// The cell.
+    pub value: String,
+    /// Whether it stands for a missing value. Otherwise it is a number like any other.
+    pub is_missing: bool,
 }
 
 impl TableHead {
@@ -280,14 +316,8 @@ impl Dataset {
         };
         let (warnings, notes): (Vec<String>, Vec<String>) =
             self.notes.iter().cloned().partition(|note| note.starts_with("warning"));
-        let doubts = match self.target {
-            Some(_) => Vec::new(),
-            None => {
-                classes::doubts(&self.class_names, &self.class_rows(), self.head.label.as_deref())
-            }
-        };
         let about = [vec![about], notes].concat().join("; ");
-        std::iter::once(about).chain(warnings).chain(doubts).collect()
+        std::iter::once(about).chain(warnings).collect()
     }
 
     /// Whether its training rows have only one of several classes, as a member's own rows may.

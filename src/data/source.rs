@@ -6,13 +6,15 @@ use std::path::{Path, PathBuf};
 
 use serde::{Deserialize, Serialize};
 
+use super::assembly::standardization;
 use super::cells::{Columns, canonical};
 use super::file::{DataFile, FileError, FileFormat, Found, Look, format_of};
 use super::folder::parquet_files;
 use super::schema::{Outline, Schema};
 use super::summary::Summary;
 use super::{
-    AssembleError, Dataset, ModelInput, Purpose, Raw, digits, holdout, idx, libsvm, tabular, text,
+    AssembleError, Dataset, ModelInput, Purpose, Raw, Values, digits, holdout, idx, labels, libsvm,
+    tabular, text,
 };
 
 /// Seed of the built-in task: all nodes draw the same digits.
@@ -140,7 +142,7 @@ impl DataSource {
     /// # Errors
     /// See [`DataError`]; each names the file.
     pub fn load_own(&self, schema: &Schema, look: Look<'_>) -> Result<Dataset, DataError> {
-        let (train, test) = self.tables_like(&schema.outline, false, look)?;
+        let (train, test) = self.tables_like(&schema.outline, Some(schema), look)?;
         schema.dataset(self.name(), train, test).map_err(|source| self.unfit(source))
     }
 
@@ -165,7 +167,7 @@ impl DataSource {
         outline: &Outline,
         look: Look<'_>,
     ) -> Result<(Summary, Vec<String>), DataError> {
-        let tables = self.summarized().tables_like(outline, true, look)?;
+        let tables = self.summarized().tables_like(outline, None, look)?;
         Ok((self.summary(&tables, outline)?, tables.0.notes))
     }
 
@@ -212,16 +214,21 @@ impl DataSource {
     }
 
     /// The tables of a member. Texts are in the columns that the run's creator has named, if the file has such.
+    /// Until the run has a `schema`, words that the outline lacks become features, too.
     fn tables_like(
         &self,
         outline: &Outline,
-        learns_words: bool,
+        schema: Option<&Schema>,
         look: Look<'_>,
     ) -> Result<Tables, DataError> {
+        let classes = schema.iter().flat_map(|schema| &schema.classes);
+        let classes: Vec<String> = classes.map(|(name, _)| name.clone()).collect();
         let model = ModelInput {
             head: &outline.head,
             features: outline.features,
-            purpose: Purpose::Member { learns_words },
+            purpose: Purpose::Member { learns_words: schema.is_none() },
+            classes: &classes,
+            scales: schema.map_or(&[], |schema| &schema.scales),
         };
         let own = DataSource { content: outline.content, ..self.clone() };
         let Columns { text, label, .. } = self.columns.clone();
@@ -252,13 +259,22 @@ impl DataSource {
         }
         let mut file = DataFile::open(path, look)?;
         let held_out = self.held_out_split(&mut file);
-        let (mut train, is_running_text) =
-            (self.parse(path, &file, model)?, file.format == Some(FileFormat::Plain));
+        // A member's rows may lie far from those of the others. The run's schema judges that.
+        let of_member = model.map(|model| ModelInput { scales: &[], ..model });
+        let mut train = self.parse(path, &file, of_member)?;
+        let is_running_text = file.format == Some(FileFormat::Plain);
         drop(file);
+        let (classes, scales) = if model.is_none() && (self.test.is_some() || held_out.is_some()) {
+            (different_labels(&train), scales(&train))
+        } else {
+            Default::default()
+        };
         let like = model.or(Some(ModelInput {
             head: &train.head,
             features: train.values.columns(),
             purpose: Purpose::HeldOut,
+            classes: &classes,
+            scales: &scales,
         }));
         let test = match (&self.test, held_out) {
             (Some(test), _) => Some(self.test_rows(test, like, look)?),
@@ -306,9 +322,12 @@ impl DataSource {
         let file = self.held_out_split(&mut file).unwrap_or(file);
         let sheet =
             self.columns.sheet.clone().filter(|_| file.format == Some(FileFormat::Workbook));
-        let source =
-            DataSource { columns: Columns { sheet, ..self.columns.clone() }, ..self.clone() };
-        source.parse(path, &file, like)
+        let mut columns = Columns { sheet, ..self.columns.clone() };
+        if let Some(hints) = self.columns.of_new_test.clone() {
+            columns.hints.trusted.extend(hints.trusted);
+            columns.hints.missing_values.extend(hints.missing_values);
+        }
+        DataSource { columns, ..self.clone() }.parse(path, &file, like)
     }
 
     fn parse(
@@ -317,8 +336,11 @@ impl DataSource {
         file: &DataFile,
         model: Option<ModelInput<'_>>,
     ) -> Result<Raw, DataError> {
-        let columns =
-            Columns { has_targets: self.content == Content::Targets, ..self.columns.clone() };
+        let columns = Columns {
+            has_targets: self.content == Content::Targets,
+            is_literal: model.map_or(self.columns.is_literal, |model| !model.head.is_mended),
+            ..self.columns.clone()
+        };
         let is_libsvm = match (self.format, file.format) {
             (Some(format), _) => format == DataFormat::Libsvm,
             (None, None | Some(FileFormat::Plain)) => looks_like_libsvm(&file.bytes),
@@ -346,8 +368,31 @@ impl DataSource {
             }
             _ => tabular::read(file, &columns, model).map_err(|error| error.to_string()),
         };
-        raw.map_err(|problem| FileError::Parse { path: path.into(), problem }.into())
+        let mended = raw.and_then(|mut raw| {
+            raw.head.is_mended = !columns.is_literal;
+            // Each row gets a prediction, whatever its label is.
+            let predicts = model.is_some_and(|model| model.purpose == Purpose::Prediction);
+            if columns.is_literal || columns.has_targets || predicts {
+                return Ok(raw);
+            }
+            let classes = model.map_or(&[][..], |model| model.classes);
+            labels::mend(raw, &columns, classes).map_err(|error| error.to_string())
+        });
+        mended.map_err(|problem| FileError::Parse { path: path.into(), problem }.into())
     }
+}
+
+fn different_labels(rows: &Raw) -> Vec<String> {
+    let different: BTreeSet<&String> = rows.labels.iter().collect();
+    different.into_iter().cloned().collect()
+}
+
+/// The mean and the standard deviation of each feature, if the rows are numbers.
+fn scales(rows: &Raw) -> Vec<(f64, f64)> {
+    let Values::Numbers(values) = &rows.values else { return Vec::new() };
+    let columns = values.columns().into_iter();
+    let affine = columns.map(|column| standardization(column.iter().copied()));
+    affine.map(|(scale, offset)| (-offset / scale, 1.0 / scale)).collect()
 }
 
 /// Whether a file holds conversations. False if it cannot be read; then loading it says why.

@@ -75,6 +75,12 @@ pub enum TextError {
          --label-column"
     )]
     Ignored(String),
+    /// Two columns with usual names of texts.
+    #[error(
+        "the columns {0} and {1} both have texts; --text-column {0},{1} reads both, and \
+         --text-column {0} only the first"
+    )]
+    Pair(String, String),
     /// A row whose text is empty.
     #[error("line {0}: the text is empty or null; take the row out")]
     NoText(usize),
@@ -292,6 +298,16 @@ impl TextColumns {
             ([text], None) if is_labeled || !sheet.has_names => (texts.clone(), other(*text)),
             _ => (texts, label),
         };
+        if let [text] = texts[..]
+            && let Some(pair) =
+                named(first, &TEXT_NAMES).find(|at| *at != text && Some(*at) != label)
+            && is_labeled
+            && columns.text.is_none()
+            && !columns.is_literal
+            && !columns.ignored.iter().any(|name| columns.position(name, first) == Some(pair))
+        {
+            return Err(TextError::Pair(excerpt(&first[text]), excerpt(&first[pair])));
+        }
         if is_labeled && label.is_none() {
             return Err(absent(&LABEL_NAMES.join("|"), "--label-column"));
         }
@@ -315,20 +331,16 @@ impl TextColumns {
         Ok(TextColumns { texts, label, has_names })
     }
 
-    /// Says which columns are left out. Those that may be texts, too, get a warning.
-    fn notes(&self, first: &StringRecord) -> Vec<String> {
+    /// Says which columns are left out.
+    fn note(&self, first: &StringRecord) -> Option<String> {
         let name = |index: usize| {
             if self.has_names { excerpt(&first[index]) } else { (index + 1).to_string() }
         };
         let is_unread = |index: &usize| !self.texts.contains(index) && self.label != Some(*index);
         let read = Vec::from_iter(self.texts.iter().map(|index| name(*index))).join(",");
         let others = listed((0..first.len()).filter(is_unread).map(name));
-        let pair = named(first, &TEXT_NAMES).find(is_unread).map(name);
-        let notes = [
-            (!others.is_empty()).then(|| format!("the texts are in column {read}; columns that are left out: {others}")),
-            pair.map(|pair| format!("warning: the texts in {pair} are left out; --text-column {read},{pair} reads both")),
-        ];
-        notes.into_iter().flatten().collect()
+        (!others.is_empty())
+            .then(|| format!("the texts are in column {read}; columns that are left out: {others}"))
     }
 }
 
@@ -376,7 +388,7 @@ fn table(sheet: &Sheet<'_>, columns: &Columns, is_labeled: bool) -> Result<Raw, 
     let notes = names
         .into_iter()
         .chain(sheet.notes.iter().cloned())
-        .chain(chosen.notes(&first))
+        .chain(chosen.note(&first))
         .chain(columns.ambiguity(&first, chosen.has_names))
         .chain((chosen.texts.len() < columns.trained_texts.len()).then(|| {
             format!(

@@ -60,6 +60,8 @@ pub struct Ruleset {
     pub capped_voters: bool,
     /// A column's number is never taken for a name, and the texts of a pair are kept apart.
     pub numbered_columns: bool,
+    /// Mistakes in a table, such as row numbers and spellings of a label, are mended or refused.
+    pub mended_tables: bool,
     /// The rules of the subspace method.
     pub subspace: SubspaceRuleset,
     /// The rules of the sparse method.
@@ -125,6 +127,7 @@ impl Ruleset {
         momenta: true,
         capped_voters: true,
         numbered_columns: true,
+        mended_tables: true,
         subspace: SubspaceRuleset {
             aggregator: Rule::selection,
             common_slots: 0,

@@ -14,6 +14,7 @@ pub(crate) mod service;
 pub(crate) mod shown;
 pub(crate) mod study;
 pub(crate) mod systems;
+mod tables;
 pub(crate) mod verdict;
 pub(crate) mod which_run;
 pub(crate) mod wrong_input;

@@ -226,7 +226,8 @@ def test_formulas_without_values_are_named(engine):
     table = frame()
     table.insert(2, "ratio", [f"=A{line}/B{line}" for line in range(2, 42)])
     table.to_excel("book.xlsx", index=False, engine=engine)
-    assert "warning: the formulas in ratio have no computed values" in Look("book.xlsx").notes
+    assert "column 3 (ratio) has formulas without computed values" in refusal("look book.xlsx")
+    assert Look("book.xlsx --ignore-columns ratio").is_the_table()
     assert "formulas without computed values" in refusal("look book.xlsx --label-column ratio")
 
 
@@ -310,7 +311,8 @@ def test_empty_cells_are_filled_unless_a_flag_says_otherwise():
 
 def test_a_last_column_with_few_labels_or_none_is_named():
     write_csv("few.csv", [[*NAMES, "remark"], *([*row, "odd" if row[1] == 3 else ""] for row in ROWS)])
-    assert "warning: most rows have no label in column 4 (remark)" in Look("few.csv").notes
+    assert "most rows have no label in column 4 (remark)" in refusal("look few.csv")
+    assert Look("few.csv --missing drop").rows == 4
     write_csv("none.csv", [[*NAMES, "remark"], *([*row, ""] for row in ROWS)])
     assert "--label-column" in refusal("look none.csv")
 
@@ -348,13 +350,13 @@ def test_the_points_of_dates_are_no_decimal_marks():
     run("predict --data table.csv --decimal comma")
 
 
-def test_spellings_of_a_class_are_one_class_or_get_a_warning():
+def test_spellings_of_a_class_are_one_class():
     labels = ["caf\u00e9", "cafe\u0301", "<=50K", ">50K"]
     write_csv("table.csv", [NAMES, *([*row[:2], labels[line % 4]] for line, row in enumerate(ROWS))])
     look = Look("table.csv")
     assert look.columns["grade"].endswith("(20)") and "warning" not in look.notes
     write_csv("table.csv", [NAMES, *ROWS, [30, 5, "Long."]])
-    assert "differ only in capitals" in Look("table.csv").notes
+    assert Look("table.csv").columns["grade"] == "the labels: long (21), short (20)"
 
 
 # Texts and conversations
@@ -363,7 +365,7 @@ def test_spellings_of_a_class_are_one_class_or_get_a_warning():
 def test_a_second_column_of_texts_is_named():
     rows = [[f"question {row}?", f"answer {row}.", row % 2] for row in range(20)]
     write_csv("pairs.tsv", [["question", "sentence", "label"], *rows], delimiter="\t")
-    assert "--text-column question,sentence reads both" in Look("pairs.tsv --task classify").notes
+    assert "--text-column question,sentence reads both" in refusal("look pairs.tsv --task classify")
     assert "left out" not in Look("pairs.tsv --text-column question,sentence").notes
 
 

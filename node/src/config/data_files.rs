@@ -20,7 +20,7 @@ type DataFile = (String, Vec<u8>);
 const READING: [&str; 5] = ["format", "text_column", "label_column", "header", "missing"];
 
 /// Later settings. Older programs do not know them, so they follow the others only as far as they have values.
-const LATER: [&str; 2] = ["decimal", "sheet"];
+const LATER: [&str; 5] = ["decimal", "sheet", "trust_columns", "missing_values", "spellings"];
 
 /// Maximum length of a file that has only settings, in bytes.
 pub const SETTINGS_LEN_MAX: u64 = 1 << 16;
@@ -107,10 +107,19 @@ fn pack_files(
     let packed: PackedFiles =
         (is_folder, files, test, READING.map(setting), inputs.ignore_columns.clone());
     Ok(match LATER.map(setting) {
-        [decimal, sheet] if !sheet.is_empty() => codec::encode(&(packed, decimal, sheet)),
-        [decimal, _] if !decimal.is_empty() => codec::encode(&(packed, decimal)),
+        later if later[2..].iter().any(|value| !value.is_empty()) => {
+            codec::encode(&(packed, later))
+        }
+        [decimal, sheet, ..] if !sheet.is_empty() => codec::encode(&(packed, decimal, sheet)),
+        [decimal, ..] if !decimal.is_empty() => codec::encode(&(packed, decimal)),
         _ => codec::encode(&packed),
     })
+}
+
+/// The files, if this number of the [`LATER`] settings follows them.
+fn decode<const COUNT: usize>(bytes: &[u8]) -> Option<(PackedFiles, Vec<String>)> {
+    let (packed, later) = codec::decode::<(_, [String; COUNT]), DATA_LEN_MAX>(bytes).ok()?;
+    Some((packed, later.into()))
 }
 
 /// Takes the settings of another node, saves its files in a new folder, and sets where they are. Returns whether there were
@@ -121,14 +130,10 @@ fn pack_files(
 /// # Errors
 /// These are no data files, or they cannot be written.
 pub fn unpack(bytes: &[u8], folder: &Path, inputs: &mut Inputs) -> Result<bool> {
-    let (packed, later) = codec::decode::<(PackedFiles, [String; 2]), DATA_LEN_MAX>(bytes)
-        .or_else(|_| {
-            codec::decode::<_, DATA_LEN_MAX>(bytes)
-                .map(|(packed, decimal)| (packed, [decimal, String::new()]))
-        })
-        .or_else(|_| {
-            codec::decode::<_, DATA_LEN_MAX>(bytes).map(|packed| (packed, Default::default()))
-        })
+    let (packed, later) = decode::<5>(bytes)
+        .or_else(|| decode::<2>(bytes))
+        .or_else(|| decode::<1>(bytes))
+        .or_else(|| Some((codec::decode::<_, DATA_LEN_MAX>(bytes).ok()?, Vec::new())))
         .context("these are no data files")?;
     let (is_folder, files, test, reading, ignore_columns) = packed;
     let write = |(name, bytes): &DataFile| -> Result<String> {
@@ -202,7 +207,13 @@ mod tests {
     fn friends_with_the_file_read_it_in_the_same_way() {
         let columns = Inputs { label_column: Some("kind".into()), ..Inputs::default() };
         let comma = Inputs { decimal: Some(DecimalMark::Comma), ..columns.clone() };
-        for ours in [columns, comma] {
+        let settled = Inputs {
+            trust_columns: Some("x,y".into()),
+            missing_values: Some("-1".into()),
+            spellings: Some("keep".parse().unwrap()),
+            ..columns.clone()
+        };
+        for ours in [columns, comma, settled] {
             let bytes = pack_settings(&ours).unwrap().expect("a column is named");
             let mut theirs = Inputs { data: "own.csv".into(), ..Inputs::default() };
             assert!(!unpack(&bytes, Path::new("unused"), &mut theirs).unwrap());

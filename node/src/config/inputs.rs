@@ -3,8 +3,9 @@
 use std::path::Path;
 use std::sync::Arc;
 
-use rumormill::data::cells::{Columns, Missing};
+use rumormill::data::cells::{Columns, Hints, Missing};
 use rumormill::data::kind::DecimalMark;
+use rumormill::data::labels::Spellings;
 use rumormill::data::source::{Content, DIGITS, DataFormat, DataSource};
 use rumormill::model::objective::ModelSpec;
 use rumormill::model::objective::device::Device;
@@ -120,6 +121,17 @@ settings! {
         /// Columns to leave out, by name or by number from 1, separated by commas
         #[serde(skip_serializing_if = "Vec::is_empty")]
         pub ignore_columns: Vec<String>,
+        /// Columns that are right as they are, although they look like row numbers, have a number such
+        /// as -999, or seem to have another unit; by name or by number from 1, separated by commas
+        #[serde(with = "text", skip_serializing_if = "Option::is_none")]
+        pub trust_columns: Option<String>,
+        /// Cells that stand for a missing value, separated by commas: VALUE in all columns, or COLUMN=VALUE
+        #[serde(with = "text", skip_serializing_if = "Option::is_none")]
+        pub missing_values: Option<String>,
+        /// Labels that differ only in capitals or blanks: merge (one class), or keep (each label is a
+        /// class, also NA) (default: merge, but labels as short as `a` and `A` are refused)
+        #[serde(with = "text", skip_serializing_if = "Option::is_none")]
+        pub spellings: Option<Spellings>,
     }
 }
 
@@ -209,6 +221,8 @@ impl Inputs {
                 missing: self.missing.unwrap_or_default(),
                 ignored: self.ignore_columns.clone(),
                 decimal: self.decimal,
+                hints: Hints::new(self.trust_columns.as_deref(), self.missing_values.as_deref()),
+                spellings: self.spellings,
                 is_one_table: self.is_one_table,
                 ..Columns::default()
             },

@@ -6,6 +6,7 @@ use clap::ArgAction;
 use libp2p::Multiaddr;
 use rumormill::data::cells::Missing;
 use rumormill::data::kind::DecimalMark;
+use rumormill::data::labels::Spellings;
 use rumormill::data::source::DataFormat;
 use rumormill::model::objective::device::Device;
 use rumormill::protocol::CatchUp;
@@ -65,6 +66,12 @@ flags! {
         decimal: Option<DecimalMark>,
         #[arg(long, value_name = "COLUMNS", value_delimiter = ',', help = Inputs::help("ignore_columns"))]
         ignore_columns: Vec<String>,
+        #[arg(long, value_name = "COLUMNS", help = Inputs::help("trust_columns"))]
+        trust_columns: Option<String>,
+        #[arg(long, value_name = "VALUES", allow_hyphen_values = true, help = Inputs::help("missing_values"))]
+        missing_values: Option<String>,
+        #[arg(long, value_name = "WAY", help = Inputs::help("spellings"))]
+        spellings: Option<Spellings>,
     }
 }
 

@@ -6,7 +6,7 @@ use anyhow::{Result, bail};
 use rumormill::data::schema::Schema;
 use rumormill::data::shard::Shards;
 use rumormill::data::source::DIGITS;
-use rumormill::data::{Dataset, Features, SCORES, excerpt};
+use rumormill::data::{Dataset, Features, SCORES, are_hardly_classes, excerpt};
 use rumormill::model::cross_validation::{Clipping, SMALL_TABLE, choose, choose_for};
 use rumormill::model::direction::{PAGE_SLOTS, different_slots};
 use rumormill::model::objective::language::{Head, LanguageTask};
@@ -102,34 +102,41 @@ pub(super) fn anneals(asked: &RunDescription, spec: &ModelSpec, method: MethodKi
 /// With more classes that are all numbers, the labels may be numbers to predict.
 const NUMBERED_CLASSES_MAX: usize = 100;
 
-/// With fewer rows per class, they are.
-const ROWS_PER_CLASS_MIN: usize = 5;
-
-/// Asks whether the labels are meant as classes, unless the user has chosen a model.
+/// Refuses labels that may not be meant as classes, unless the user has said that they are.
 pub(super) fn question_classes(asked: &RunDescription, dataset: &Dataset) -> Result<()> {
     question_texts(asked, dataset)?;
-    question_tags(dataset)?;
-    let classes = dataset.classes;
+    refuse_lists(dataset)?;
+    let is_language = asked.inputs.weights.is_some();
+    let (is_said, if_classes) = if is_language {
+        (asked.task.is_some(), "if they are classes, add --task classify")
+    } else {
+        (asked.model.is_some(), "if they are classes, name a model, such as --model softmax")
+    };
+    if is_said || asked.from.is_some() {
+        return Ok(());
+    }
+    let (name, classes) = (&dataset.name, dataset.classes);
     let rows = dataset.train.rows() + dataset.test.rows();
     let are_numbers = dataset.class_names.iter().all(|class| class.parse::<f64>().is_ok());
-    if classes <= NUMBERED_CLASSES_MAX || !are_numbers || asked.from.is_some() {
-        return Ok(());
-    }
-    if asked.inputs.weights.is_some() {
-        say!(
-            "warning: the labels of {} are {classes} different numbers, but {SCORES}",
-            dataset.name
+    if are_numbers && classes > NUMBERED_CLASSES_MAX {
+        let advice = if is_language { SCORES } else { "did you mean --task regression?" };
+        bail!(
+            "the labels of {name} are {classes} different numbers in {rows} rows: {advice} ({if_classes})"
         );
-        return Ok(());
     }
-    let question = format!(
-        "the labels of {} are {classes} different numbers in {rows} rows: did you mean --task regression?",
-        dataset.name
-    );
-    if rows < ROWS_PER_CLASS_MIN * classes && asked.model.is_none() {
-        bail!("{question} If they are classes, name a model, such as --model softmax");
+    // A member of a run with own rows has only some of its rows.
+    if are_hardly_classes(classes, rows) && !asked.has_own_files() {
+        bail!(
+            "most labels of {name} have only one or two rows; name another column with \
+             --label-column; {if_classes}"
+        );
     }
-    say!("warning: {question}");
+    if let Some(both) = combination(&dataset.class_names) {
+        bail!(
+            "the label {:?} of {name} joins other labels; {ONE_CLASS}; {if_classes}",
+            excerpt(both)
+        );
+    }
     Ok(())
 }
 
@@ -151,17 +158,28 @@ fn question_texts(asked: &RunDescription, dataset: &Dataset) -> Result<()> {
     Ok(())
 }
 
-/// Refuses lists of labels, and warns of labels that may be such. Each combination would be a class of its own.
-fn question_tags(dataset: &Dataset) -> Result<()> {
-    const REMEDY: &str = "a row has one class, so give each tag a column of yes and no, and train a run for each with --label-column";
+/// What helps if rows have several labels.
+const ONE_CLASS: &str = "a row has one class, so give each tag a column of yes and no, and train a run for each with --label-column";
+
+/// Refuses lists of labels. Each combination would be a class of its own.
+fn refuse_lists(dataset: &Dataset) -> Result<()> {
     let names = &dataset.class_names;
     let is_list = |name: &&String| {
         serde_json::from_str::<Vec<serde_json::Value>>(&name.replace('\'', "\""))
             .is_ok_and(|tags| tags.len() > 1)
     };
     if let Some(list) = names.iter().find(is_list) {
-        bail!("rows of {} have several labels, such as {}; {REMEDY}", dataset.name, excerpt(list));
+        bail!(
+            "rows of {} have several labels, such as {}; {ONE_CLASS}",
+            dataset.name,
+            excerpt(list)
+        );
     }
+    Ok(())
+}
+
+/// A label such as `cat,dog`, whose parts are labels, too.
+fn combination(names: &[String]) -> Option<&String> {
     let is_combination = |name: &&String| {
         let tags = Vec::from_iter(name.split([',', ';', '|']).map(str::trim));
         tags.len() > 1
@@ -169,13 +187,7 @@ fn question_tags(dataset: &Dataset) -> Result<()> {
                 tag.contains(char::is_alphabetic) && names.iter().any(|other| other == tag)
             })
     };
-    if let Some(both) = names.iter().find(is_combination) {
-        say!(
-            "warning: the label {:?} is a class of its own, although its parts are labels, too; {REMEDY}",
-            excerpt(both)
-        );
-    }
-    Ok(())
+    names.iter().find(is_combination)
 }
 
 /// Whether cross-validation chooses the model of a table. The built-in data show the network, with a model that is quick.

@@ -4,7 +4,7 @@ use std::path::Path;
 
 use anyhow::{Context, Result, ensure};
 use rumormill::data::Dataset;
-use rumormill::data::cells::canonical;
+use rumormill::data::cells::{Hints, canonical};
 use rumormill::data::file::Found;
 use rumormill::data::kind::DecimalMark;
 use rumormill::data::source::{DataFormat, DataSource};
@@ -44,11 +44,18 @@ impl RunFile {
     /// Loads other data in the form of the run's data, as held-out rows.
     ///
     /// A file is read together with the run's own training rows, because those number the classes. A folder is read alone.
+    /// `hints` are about these data only.
     ///
     /// # Errors
     /// It cannot be read, or does not fit the run's data.
-    pub fn other_data(&self, data: &str, format: Option<DataFormat>) -> Result<Dataset> {
-        let (own, Reading { source: ours, look }) = self.read_data()?;
+    pub fn other_data(
+        &self,
+        data: &str,
+        format: Option<DataFormat>,
+        hints: Hints,
+    ) -> Result<Dataset> {
+        let (own, Reading { source: mut ours, look }) = self.read_data()?;
+        ours.columns.of_new_test = Some(hints);
         let source = match Path::new(data).is_file() {
             true => DataSource { test: Some(data.into()), format: format.or(ours.format), ..ours },
             false => DataSource { data: data.into(), test: None, format, ..ours },
@@ -77,14 +84,18 @@ impl RunFile {
     pub(super) fn read_data(&self) -> Result<(Dataset, Reading)> {
         let mut source = self.node.inputs.source(&self.run.model.parse()?);
         source.columns.prefers_names = !self.run.ruleset().numbered_columns;
+        source.columns.is_literal = !self.run.ruleset().mended_tables;
         let present = Reading { source, look: look_for(&self.run) };
         self.read_checked(present.clone()).or_else(|error| {
             // A run that continues an earlier one has newer rules than its rows.
-            let mut named = present.clone();
+            let mut literal = present.clone();
+            literal.source.columns.is_literal = true;
+            let mut named = literal.clone();
             named.source.columns.prefers_names = true;
             let is_other = self.run.continues.is_some() && self.run.schema.is_none();
             let others = self.earlier_readings(&named, &error);
-            let mut earlier = is_other.then_some(named).into_iter().chain(others);
+            let mut earlier =
+                is_other.then_some([literal, named]).into_iter().flatten().chain(others);
             let (dataset, reading) =
                 earlier.find_map(|reading| self.read_checked(reading).ok()).ok_or(error)?;
             if reading.source.columns.is_one_table {

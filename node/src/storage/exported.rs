@@ -129,6 +129,12 @@ impl Exported {
         Ok(Exported { model, classes, head, features, scale, offset, target, layers })
     }
 
+    /// The mean and the standard deviation of each feature in the training rows, or of all together.
+    pub fn scales(&self) -> Vec<(f64, f64)> {
+        let pairs = self.scale.iter().zip(&self.offset);
+        pairs.map(|(scale, offset)| (-offset / scale, 1.0 / scale)).collect()
+    }
+
     /// What the model says about each row.
     ///
     /// # Errors

@@ -107,7 +107,11 @@ fn inputs(earlier: &Exported, dataset: &Dataset) -> Result<Vec<InputColumn>> {
         theirs.names.iter().enumerate().filter(|(column, _)| kind(theirs, *column).features() > 0)
     {
         let Some(place) = ours.names.iter().position(|other| other == name) else {
-            bail!("the model was trained on other columns: {}", theirs.names.join(", "));
+            bail!(
+                "the model was trained on other columns: {}; if {name:?} is left out as row \
+                 numbers, --trust-columns keeps it",
+                theirs.names.join(", ")
+            );
         };
         let first: usize = (0..place).map(|before| kind(ours, before).features()).sum();
         match (kind(theirs, column), kind(ours, place)) {

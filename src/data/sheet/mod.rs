@@ -17,6 +17,7 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 
 use csv::StringRecord;
 
+use crate::cells::is_name_of_labels;
 use dialect::Cells;
 use grid::Grid;
 
@@ -32,6 +33,8 @@ pub(super) type Object = serde_json::Map<String, serde_json::Value>;
 /// The rows of a file.
 pub(super) struct Sheet<'a> {
     source: Source<'a>,
+    /// The number of the source's first rows that are titles.
+    titles: usize,
     /// Whether the format says that the first row names the columns.
     pub(super) has_names: bool,
     /// The columns whose formulas have no computed values.
@@ -60,7 +63,13 @@ impl<'a> Sheet<'a> {
             return Err(format!("line {line}: a quoted cell is not closed"));
         }
         let notes = note.into_iter().chain(cells.notes.iter().cloned()).collect();
-        Ok(Sheet { source: Source::Text(cells), has_names: false, uncomputed: Vec::new(), notes })
+        Ok(Sheet {
+            source: Source::Text(cells),
+            titles: 0,
+            has_names: false,
+            uncomputed: Vec::new(),
+            notes,
+        })
     }
 
     fn of_grid(mut grid: Grid, mut notes: Vec<String>) -> Sheet<'a> {
@@ -72,16 +81,50 @@ impl<'a> Sheet<'a> {
         Sheet {
             has_names: grid.has_names(),
             source: Source::Typed(grid),
+            titles: 0,
             uncomputed: Vec::new(),
             notes,
         }
     }
 
+    /// Leaves out titles above a table of two columns. Such a line could also be a row with an empty
+    /// cell, so it is a title only if a line of names follows.
+    pub(super) fn without_narrow_titles(mut self) -> Sheet<'a> {
+        if self.has_names || self.rows().next().is_none_or(|first| first.len() != 2) {
+            return self;
+        }
+        let is_word =
+            |cell: &str| cell.contains(char::is_alphabetic) && cell.parse::<f64>().is_err();
+        let rows: Vec<StringRecord> = self.rows().take(SAMPLE).collect();
+        let is_title =
+            |row: &&StringRecord| is_word(&row[0]) && row.iter().skip(1).all(str::is_empty);
+        let titles = rows.iter().take_while(is_title).count();
+        let [names, below @ ..] = &rows[titles..] else { return self };
+        let names_column = |column: usize| {
+            let cells = || below.iter().filter_map(move |row| row.get(column));
+            is_name_of_labels(&names[column], cells())
+                || (cells().all(|cell| cell.is_empty() || cell.contains(char::is_numeric))
+                    && !names[column].contains(char::is_numeric))
+        };
+        let is_new = |column: usize| below.iter().all(|row| row.get(column) != names.get(column));
+        if titles > 0
+            && names.len() == 2
+            && below.len() > 1
+            && names.iter().all(is_word)
+            && (0..2).all(is_new)
+            && (0..2).any(names_column)
+        {
+            self.titles = titles;
+            self.notes.push(format!("lines above the table that are left out: {titles}"));
+        }
+        self
+    }
+
     /// The rows that have any content, without blanks around their cells.
     pub(super) fn rows(&self) -> Box<dyn Iterator<Item = StringRecord> + '_> {
         match &self.source {
-            Source::Text(cells) => Box::new(cells.rows()),
-            Source::Typed(grid) => Box::new(grid.rows()),
+            Source::Text(cells) => Box::new(cells.rows().skip(self.titles)),
+            Source::Typed(grid) => Box::new(grid.rows().skip(self.titles)),
         }
     }
 

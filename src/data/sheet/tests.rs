@@ -187,15 +187,11 @@ fn a_column_of_intervals_is_left_out() {
 }
 
 #[test]
-fn a_nested_column_is_named() {
+fn a_column_of_vectors_is_refused() {
     let rows = String::from_iter(
         (0..9).map(|row| format!("{{\"x\": 1, \"vector\": [{row}, 2], \"kind\": 0}}\n")),
     );
-    let raw =
-        crate::tabular::read(&DataFile::new(rows.into(), None), &Columns::default(), None).unwrap();
-    assert!(
-        raw.notes.iter().any(|note| note.starts_with("warning: column 2 (vector) is nested")),
-        "{:?}",
-        raw.notes
-    );
+    let read = crate::tabular::read(&DataFile::new(rows.into(), None), &Columns::default(), None);
+    let error = read.unwrap_err().to_string();
+    assert!(error.starts_with("column 2 (vector) is nested"), "{error}");
 }

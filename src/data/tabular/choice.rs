@@ -83,6 +83,13 @@ pub(super) fn choose(
         }
     }
     let expected = model.map(|model| if kinds.is_empty() { model.features } else { kinds.len() });
+    // Rows without names may begin with a number, as the model's training rows did.
+    if let Some(expected) = expected.filter(|_| model.is_some_and(|model| model.head.is_numbered))
+        && ignored.is_empty()
+        && (read.len() == expected + 2 || (read.len() == expected + 1 && count_up(first, &below)))
+    {
+        read.remove(0);
+    }
     // A note beside the table has no name, and few cells. Some programs end each line with a separator.
     let is_beside = |index: &usize| {
         let filled =
@@ -134,7 +141,38 @@ pub(super) fn choose(
         .chain(columns.ambiguity(names, has_names))
         .collect();
     let has_units = has_names && has_units(&below, &read);
+    if has_names && !has_units && model.is_none() && !columns.is_literal {
+        check_second_line(sheet, &below, &read)?;
+    }
     Ok(ChosenColumns { features, label, has_names, has_units, kinds, notes })
+}
+
+/// Whether each row's first cell is one more than that of the row before.
+fn count_up(first: &StringRecord, below: &[StringRecord]) -> bool {
+    let number = |row: &StringRecord| row.get(0)?.parse::<u64>().ok();
+    let follows = |(before, row)| {
+        number(before).zip(number(row)).is_some_and(|(a, b)| b.checked_sub(a) == Some(1))
+    };
+    !below.is_empty() && std::iter::once(first).chain(below).zip(below).all(follows)
+}
+
+/// Refuses a second line of names above columns of words. Above numbers, its cells are refused.
+fn check_second_line(
+    sheet: &Sheet<'_>,
+    below: &[StringRecord],
+    read: &[usize],
+) -> Result<(), TableError> {
+    let Some((second, rest)) = below.split_first() else { return Ok(()) };
+    let is_name = |&index: &usize| {
+        let cell = second.get(index).unwrap_or_default();
+        cell.contains(char::is_alphabetic)
+            && !is_missing(cell)
+            && is_name_of_labels(cell, rest.iter().filter_map(|row| row.get(index)))
+    };
+    if !sheet.has_names && read.iter().all(is_name) {
+        return Err(TableError::Names(sheet.line_of(second)));
+    }
+    Ok(())
 }
 
 /// The columns with the names that a model knows. `None` if the line has none of the names. For a member, `ignored` features are

@@ -119,6 +119,100 @@ pub enum TableError {
         /// A cell.
         cell: String,
     },
+    /// A column that may number the rows, and that predicts the labels.
+    #[error(
+        "column {column}{name} counts the rows, and the labels follow their order; if it is a row \
+         number, add --ignore-columns {column}; if it is a measurement, add --trust-columns {column}"
+    )]
+    Counter {
+        /// The column of cells.
+        column: usize,
+        /// The column's name in parentheses, if it has one.
+        name: String,
+    },
+    /// No column is left besides row numbers or identifiers.
+    #[error(
+        "there are only row numbers or identifiers, in {0}; if they are measurements, name them \
+         with --trust-columns"
+    )]
+    OnlyIdentifiers(String),
+    /// A number that may be a code for a missing value.
+    #[error(
+        "column {column}{name}: {code} is far from the other values; if it stands for a missing \
+         one, add --missing-values {column}={code}; if it is real, add --trust-columns {column}"
+    )]
+    Code {
+        /// The column of cells.
+        column: usize,
+        /// The column's name in parentheses, if it has one.
+        name: String,
+        /// The number.
+        code: String,
+    },
+    /// A column with another unit than the model's.
+    #[error(
+        "column {column}{name} is in {own}, but the model's is in {trained}; convert it, or add \
+         --trust-columns {column} if both are the same"
+    )]
+    Unit {
+        /// The column of cells.
+        column: usize,
+        /// The column's name in parentheses, if it has one.
+        name: String,
+        /// Its unit.
+        own: String,
+        /// The model's unit.
+        trained: String,
+    },
+    /// A column whose numbers are on another scale than the model's.
+    #[error(
+        "column {column}{name} has values around {own}, but the training rows had {trained}; if \
+         its unit differs, convert it; if the values are right, add --trust-columns {column}"
+    )]
+    Scale {
+        /// The column of cells.
+        column: usize,
+        /// The column's name in parentheses, if it has one.
+        name: String,
+        /// Its median.
+        own: String,
+        /// The mean and the standard deviation of the training rows.
+        trained: String,
+    },
+    /// A column in which most words are new to the model.
+    #[error(
+        "column {column}{name}: most rows have values that the training rows did not have, such as \
+         {cell:?}; write them as there, or add --trust-columns {column} if they are really new"
+    )]
+    NewWords {
+        /// The column of cells.
+        column: usize,
+        /// The column's name in parentheses, if it has one.
+        name: String,
+        /// One of them.
+        cell: String,
+    },
+    /// A column whose numbers would be lost.
+    #[error("column {column}{name} {problem}, or leave it out with --ignore-columns {column}")]
+    Unreadable {
+        /// The column of cells.
+        column: usize,
+        /// The column's name in parentheses, if it has one.
+        name: String,
+        /// What is wrong, and what helps.
+        problem: String,
+    },
+    /// Most rows have no label.
+    #[error(
+        "most rows have no label in column {column}{name}; name the column of labels with \
+         --label-column, or leave these rows out with --missing drop"
+    )]
+    FewLabels {
+        /// The column of cells.
+        column: usize,
+        /// The column's name in parentheses, if it has one.
+        name: String,
+    },
     /// A missing feature.
     #[error(
         "line {line}, column {column}: the value is missing; --missing drop leaves out such rows, and --missing mean \

@@ -69,11 +69,10 @@ impl TableReader<'_> {
             if kept == 0 {
                 return Err(TableError::Unlabeled(index + 1));
             }
-            self.notes.push(format!(
-                "warning: most rows have no label in column {}{}; --label-column names another one",
-                index + 1,
-                self.name(index)
-            ));
+            let is_meant = self.columns.label.is_some() || missing == Missing::Drop;
+            if self.mends() && self.model.is_none() && !is_meant {
+                return Err(TableError::FewLabels { column: index + 1, name: self.name(index) });
+            }
         }
         values.truncate(kept * width);
         labels.truncate(kept);

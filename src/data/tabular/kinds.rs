@@ -4,9 +4,8 @@ use csv::StringRecord;
 
 use super::choice::ABSENT;
 use super::{Plain, TableError, TableReader, cell};
-use crate::cells::{other_unit, unit_in_name};
-use crate::kind::{Clues, Column, DecimalMark, Kind, Unclear};
-use crate::{ModelInput, Purpose, excerpt};
+use crate::kind::{Clues, Column, DecimalMark, Kind, Remark, Unclear};
+use crate::{Purpose, excerpt};
 
 impl TableReader<'_> {
     /// What each column of features holds. `None` stands for plain numbers.
@@ -78,31 +77,20 @@ impl TableReader<'_> {
             let found = found.map_err(|unclear| self.unclear(unclear, index))?;
             let unit = evidence.unit().filter(|_| found.kind == Kind::Number);
             self.units.extend(unit.map(|unit| (index, unit.to_owned())));
-            if let Some(doubt) = evidence.doubt(&found.kind).filter(|_| self.model.is_none()) {
-                self.notes.push(format!(
-                    "warning: column {}{} {doubt}",
-                    index + 1,
-                    self.name(index)
-                ));
+            match evidence.remark(&found.kind).filter(|_| self.model.is_none()) {
+                Some(Remark::Note(note)) => {
+                    self.notes.push(format!("column {}{} {note}", index + 1, self.name(index)));
+                }
+                Some(Remark::Loss(problem)) if self.mends() => {
+                    let name = self.name(index);
+                    return Err(TableError::Unreadable { column: index + 1, name, problem });
+                }
+                _ => {}
             }
             columns[column] = Some(found);
         }
         self.note_columns(&columns);
         Ok(columns)
-    }
-
-    /// Warns of columns whose units are not those of the model.
-    pub(super) fn note_other_units(&mut self) {
-        let Some(ModelInput { head, .. }) = self.model else { return };
-        let features = head.names.iter().zip(&self.choice.features);
-        let warning = |(name, index): (&String, &usize)| {
-            let own = if self.choice.has_names { cell(&self.names, *index) } else { name };
-            let unit = self.units.get(index).map(String::as_str).or_else(|| unit_in_name(own));
-            other_unit(own, unit, head.unit(name))
-        };
-        let label = head.label.iter().zip(&self.choice.label);
-        let warnings = Vec::from_iter(features.chain(label).filter_map(warning));
-        self.notes.extend(warnings);
     }
 
     pub(super) fn unclear(&self, unclear: Unclear, index: usize) -> TableError {

@@ -2,17 +2,24 @@
 //!
 //! [`choice`] finds the columns of a [`Sheet`], [`kinds`] what each holds, and [`gaps`] what is missing. The label is in the last column, unless
 //! [`Columns::label`] names another one. Numbers are `f64` until the columns are standardized. So dates, time stamps and
-//! identifiers lose nothing. [`tidy`] finds rows and columns that are no data.
+//! identifiers lose nothing. [`tidy`] and [`identifiers`] find rows and columns that are no data, and
+//! [`codes`] cells that stand for missing values. [`units`] compares a table with its model.
 
 mod choice;
+mod codes;
 mod error;
 mod gaps;
+mod identifiers;
 mod kinds;
+#[cfg(test)]
+mod mistakes;
 #[cfg(test)]
 mod tests;
 mod tidy;
+mod units;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
 
 use csv::StringRecord;
 use ndarray::Array2;
@@ -21,9 +28,15 @@ use super::cells::{Columns, is_missing};
 use super::file::{DataFile, FileFormat};
 use super::kind::{Clues, Column, DecimalMark, Kind, Unclear};
 use super::sheet::{Sheet, repeats};
-use super::{CELLS_MAX, ModelInput, Purpose, Raw, Scaling, TableHead, Values, excerpt, listed};
+use super::{
+    CELLS_MAX, Code, ModelInput, Purpose, Raw, Scaling, TableHead, Values, excerpt, listed,
+};
 use choice::{ABSENT, ChosenColumns, choose, find, named};
+use codes::Blank;
 pub use error::TableError;
+
+/// With this number of rows, a column of mostly unknown words is written differently.
+const NEW_WORDS_ROWS_MIN: usize = 5;
 
 /// Reads a table. For a `model`, it has that model's columns, and maybe no labels. Then all labels are empty.
 ///
@@ -80,6 +93,14 @@ fn kind_of(column: &Option<Column>) -> Kind {
     column.as_ref().map_or(Kind::Number, |column| column.kind.clone())
 }
 
+/// The features of each column.
+fn features_of(kinds: &[Kind]) -> impl Iterator<Item = Range<usize>> {
+    kinds.iter().scan(0, |next, kind| {
+        let first = std::mem::replace(next, *next + kind.features());
+        Some(first..*next)
+    })
+}
+
 /// A table that is being read.
 struct TableReader<'a> {
     sheet: Sheet<'a>,
@@ -91,6 +112,15 @@ struct TableReader<'a> {
     choice: ChosenColumns,
     /// The number of rows that count, once it is known.
     len: usize,
+    /// The rows with subtotals, once they are known.
+    subtotals: BTreeSet<usize>,
+    /// The columns that the user calls right as they are.
+    trusted: BTreeSet<usize>,
+    /// The codes for missing values, as a model keeps them, and as cells of this file.
+    codes: Vec<Code>,
+    blanks: Vec<Blank>,
+    /// Whether the first column is left out as row numbers.
+    is_numbered: bool,
     /// The decimal marks that columns show.
     marks: Vec<DecimalMark>,
     /// The units that stand in cells, by the place of their column.
@@ -111,6 +141,8 @@ struct Plain {
     last: StringRecord,
     /// The number of times that the line of names comes again.
     repeated: usize,
+    /// The rows with a word for a total.
+    totals: Vec<usize>,
 }
 
 impl<'a> TableReader<'a> {
@@ -131,6 +163,15 @@ impl<'a> TableReader<'a> {
         );
         notes.append(&mut choice.notes);
         let marks = columns.decimal.into_iter().collect();
+        let mut trusted = BTreeSet::new();
+        for name in &columns.hints.trusted {
+            match find(name, &names, columns) {
+                Ok(index) => drop(trusted.insert(index)),
+                // The name may be meant for the training rows.
+                Err(_) if model.is_some() => {}
+                Err(error) => return Err(error),
+            }
+        }
         Ok(TableReader {
             sheet,
             columns,
@@ -139,10 +180,20 @@ impl<'a> TableReader<'a> {
             names,
             choice,
             len: usize::MAX,
+            subtotals: BTreeSet::new(),
+            trusted,
+            codes: Vec::new(),
+            blanks: Vec::new(),
+            is_numbered: false,
             marks,
             units: BTreeMap::new(),
             notes,
         })
+    }
+
+    /// Whether mistakes in the table are mended or refused.
+    fn mends(&self) -> bool {
+        !self.columns.is_literal
     }
 
     /// Whether each row must get a result, whatever it holds.
@@ -155,11 +206,14 @@ impl<'a> TableReader<'a> {
         self.model.is_none_or(|model| matches!(model.purpose, Purpose::Member { .. }))
     }
 
-    /// The rows below the names.
+    /// The rows below the names, without subtotals.
     fn below(&self) -> impl Iterator<Item = StringRecord> + '_ {
         self.sheet
             .rows()
             .skip(usize::from(self.choice.has_names) + usize::from(self.choice.has_units))
+            .enumerate()
+            .filter(|(line, _)| !self.subtotals.contains(line))
+            .map(|(_, row)| self.without_codes(row))
     }
 
     fn is_repeated(&self, row: &StringRecord) -> bool {
@@ -197,22 +251,33 @@ impl<'a> TableReader<'a> {
     }
 
     fn read(mut self) -> Result<Raw, TableError> {
-        self.note_formulas()?;
-        let mut plain = self.plain()?;
+        self.check_formulas()?;
+        self.take_known_codes();
+        let mut plain = self.plain_without_subtotals()?;
         self.leave_out_totals(&mut plain);
         let columns = self.judge(&plain)?;
-        self.note_other_units();
-        let kinds: Vec<Kind> = columns.iter().map(kind_of).collect();
+        self.check_units()?;
+        let mut kinds: Vec<Kind> = columns.iter().map(kind_of).collect();
         let width: usize = kinds.iter().map(Kind::features).sum();
         let rows = plain.labels.len();
         if width > kinds.len() && rows.saturating_mul(width) > CELLS_MAX {
             return Err(TableError::ManyWords { rows, features: width });
         }
-        let (values, mut labels) = self.values(plain, &columns);
+        let (mut values, mut labels) = self.values(plain, &columns)?;
+        if width > 0 {
+            self.read_labels(&mut labels)?;
+            if self.mends() {
+                self.find_codes(&mut values, &kinds, &mut labels)?;
+            }
+            if self.mends() && self.model.is_none() {
+                self.leave_out_identifiers(&mut values, &mut kinds, &labels)?;
+            }
+        }
+        let width: usize = kinds.iter().map(Kind::features).sum();
         if width == 0 {
             return Err(TableError::OnlyTexts(self.listed(self.choice.features.iter().copied())));
         }
-        self.read_labels(&mut labels)?;
+        self.check_scales(&values, &kinds)?;
         let values = self.without_gaps(values, &kinds, &mut labels)?;
         if labels.is_empty() {
             return Err(TableError::Empty);
@@ -224,25 +289,47 @@ impl<'a> TableReader<'a> {
         if self.choice.has_names && !self.sheet.has_names {
             self.notes.push("the first line names the columns".into());
         }
-        let trains = self.trains();
         raw.notes = self.notes;
-        raw.notes.extend(trains.then(|| tidy::codes_for_missing(&raw)).flatten());
         if self.model.is_none() {
             tidy::columns(&mut raw);
         }
         Ok(raw)
     }
 
-    fn note_formulas(&mut self) -> Result<(), TableError> {
+    fn check_formulas(&self) -> Result<(), TableError> {
         let is_uncomputed = |index: &usize| self.sheet.uncomputed.contains(index);
         if let Some(label) = self.choice.label.filter(is_uncomputed) {
             return Err(TableError::Uncomputed(label + 1));
         }
-        let columns = self.listed(self.choice.features.iter().copied().filter(is_uncomputed));
-        self.notes.extend((!columns.is_empty()).then(|| {
-            format!("warning: the formulas in {columns} have no computed values; open the file in a spreadsheet, and save it")
-        }));
-        Ok(())
+        match self.choice.features.iter().copied().find(is_uncomputed) {
+            Some(index) if self.mends() => Err(TableError::Unreadable {
+                column: index + 1,
+                name: self.name(index),
+                problem: "has formulas without computed values; save the file in a spreadsheet"
+                    .into(),
+            }),
+            _ => Ok(()),
+        }
+    }
+
+    /// Reads everything as plain numbers. If some rows are subtotals, it does so again without them.
+    fn plain_without_subtotals(&mut self) -> Result<Plain, TableError> {
+        let plain = self.plain()?;
+        if !self.mends() || self.predicts() {
+            return Ok(plain);
+        }
+        let found = tidy::subtotals(&plain.values, &plain.labels, &plain.totals);
+        let Some(&first) = found.first() else { return Ok(plain) };
+        self.notes.push(format!(
+            "rows with totals that are left out: {}, the first in line {}",
+            found.len(),
+            self.line(first)
+        ));
+        let rows = self.below().enumerate().filter(|(_, row)| !self.is_repeated(row)).enumerate();
+        let rows = rows.filter(|(row, _)| found.contains(row));
+        self.subtotals = rows.map(|(_, (below, _))| below).collect();
+        drop(plain);
+        self.plain()
     }
 
     /// Reads everything as plain numbers, in one pass.
@@ -281,6 +368,10 @@ impl<'a> TableReader<'a> {
                         && !cell.starts_with(['0', '.']);
                 }
             }
+            let starts_with_letter = |cell: &&str| cell.starts_with(char::is_alphabetic);
+            if row.iter().take(3).filter(starts_with_letter).any(tidy::mentions_total) {
+                plain.totals.push(plain.labels.len());
+            }
             plain.labels.push(label.map(|index| row[index].to_owned()).unwrap_or_default());
             plain.last = row;
         }
@@ -309,10 +400,14 @@ impl<'a> TableReader<'a> {
     }
 
     /// The features of all rows.
-    fn values(&mut self, plain: Plain, columns: &[Option<Column>]) -> (Vec<f64>, Vec<String>) {
+    fn values(
+        &mut self,
+        plain: Plain,
+        columns: &[Option<Column>],
+    ) -> Result<(Vec<f64>, Vec<String>), TableError> {
         let Plain { values, labels, .. } = plain;
         if columns.iter().all(Option::is_none) {
-            return (values, labels);
+            return Ok((values, labels));
         }
         let width = columns.len();
         let mut all = Vec::with_capacity(values.len());
@@ -337,13 +432,21 @@ impl<'a> TableReader<'a> {
             }
         }
         for (index, (rows, cell)) in unknown {
+            let is_most = rows >= NEW_WORDS_ROWS_MIN && 2 * rows > labels.len();
+            if is_most && !self.trains() && self.is_compared(index) {
+                return Err(TableError::NewWords {
+                    column: index + 1,
+                    name: self.name(index),
+                    cell,
+                });
+            }
             self.notes.push(format!(
                 "warning: column {}{} has words that the training rows did not have, in {rows} rows, such as {cell:?}",
                 index + 1,
                 self.name(index)
             ));
         }
-        (all, labels)
+        Ok((all, labels))
     }
 
     /// Writes labels that are numbers in the plain way, if the file has decimal commas or units. Classes keep their words.
@@ -388,7 +491,10 @@ impl<'a> TableReader<'a> {
     fn head(&self, kinds: Vec<Kind>) -> TableHead {
         let name = |index: usize| cell(&self.names, index).to_owned();
         let label = self.choice.label.filter(|_| self.choice.has_names).map(name);
-        let is_plain = kinds.iter().all(|kind| *kind == Kind::Number);
+        let is_left_out = |kind: &Kind| {
+            *kind == Kind::Text && self.choice.has_names && self.model.is_none() && self.mends()
+        };
+        let is_plain = kinds.iter().all(|kind| *kind == Kind::Number || is_left_out(kind));
         let (names, kinds): (Vec<String>, Vec<Kind>) = match self.model {
             Some(model) => (model.head.names.clone(), kinds),
             None if self.choice.has_names => {
@@ -406,6 +512,9 @@ impl<'a> TableReader<'a> {
             units: units.map(|(index, unit)| (name(*index), unit.clone())).collect(),
             kinds: if is_plain { vec![] } else { kinds },
             optional: self.model.map(|model| model.head.optional.clone()).unwrap_or_default(),
+            is_mended: self.mends(),
+            is_numbered: self.is_numbered,
+            codes: self.codes.clone(),
             ..TableHead::default()
         }
     }

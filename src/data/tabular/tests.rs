@@ -93,10 +93,6 @@ fn row_numbers_without_a_name_are_left_out() {
     let raw = raw(&format!(",x,kind\n{rows}"), &Columns::default()).unwrap();
     assert_eq!(raw.head.names, ["x"]);
     assert!(raw.notes.iter().any(|note| note.contains("left out")), "{:?}", raw.notes);
-    let rows: String = (1..30).map(|row| format!("{row},{},{}\n", row * row, row % 2)).collect();
-    let raw = super::parse(format!("id,x,kind\n{rows}").as_bytes(), false, &Columns::default());
-    let raw = raw.unwrap();
-    assert!(raw.notes.iter().any(|note| note.contains("\"id\" only counts")), "{:?}", raw.notes);
 }
 
 #[test]
@@ -157,7 +153,13 @@ fn rows_for_a_model_have_its_columns_in_any_order() {
         let raw = super::read(
             &DataFile::new(text.into(), None),
             &Columns::default(),
-            Some(ModelInput { head: &model, features: 2, purpose: Purpose::Prediction }),
+            Some(ModelInput {
+                head: &model,
+                features: 2,
+                purpose: Purpose::Prediction,
+                classes: &[],
+                scales: &[],
+            }),
         )?;
         let Values::Numbers(values) = raw.values else { panic!("numbers") };
         Ok::<_, TableError>((values, raw.labels.concat()))

@@ -1,12 +1,14 @@
 //! Rows and columns of a table that are no data: totals, the numbers of the rows, and columns that never change.
 
+use std::collections::BTreeSet;
+
 use csv::StringRecord;
 use ndarray::{ArrayView1, Axis};
 
 use crate::kind::Kind;
 use crate::{Raw, TableHead, Values, excerpt, listed};
 
-/// Minimum number of rows to notice that a column only counts them, or never changes.
+/// Minimum number of rows to notice that a column never changes.
 const COUNTED_MIN: usize = 20;
 
 /// Minimum number of rows above a total. With fewer, a sum may be chance.
@@ -16,8 +18,8 @@ const SUMMED_MIN: usize = 8;
 const TOTALS: [&str; 8] =
     ["total", "totals", "grand total", "sum", "summe", "gesamt", "ergebnis", "totale"];
 
-/// What often stands for a missing number, with either sign.
-const CODES: [f64; 5] = [99.0, 999.0, 9999.0, 99_999.0, 999_999.0];
+/// What they write into a row of subtotals, besides those words.
+const SUBTOTALS: [&str; 3] = ["subtotal", "zwischensumme", "teilergebnis"];
 
 /// Whether the `last` row of a table has totals: half of its numbers are the sums of their columns, or its first cell says so.
 ///
@@ -49,6 +51,48 @@ pub(super) fn ends_with_totals(
         || first.is_some_and(says_so)
 }
 
+/// Whether a cell has a word for a total, as `Subtotal` and `North total` do.
+pub(super) fn mentions_total(cell: &str) -> bool {
+    cell.split(|letter: char| !letter.is_alphabetic()).any(|word| {
+        let mut words = TOTALS.iter().chain(&SUBTOTALS);
+        words.any(|total| total.eq_ignore_ascii_case(word))
+    })
+}
+
+/// The rows with subtotals: those of the `mentioned` ones in which half of the numbers are the sums
+/// of the rows since the last subtotal. `values` are the features, row by row.
+pub(super) fn subtotals(values: &[f64], labels: &[String], mentioned: &[usize]) -> BTreeSet<usize> {
+    let mut found = BTreeSet::new();
+    let Some(&last) = mentioned.last() else { return found };
+    let width = values.len() / labels.len();
+    let mut sums = vec![0.0; width + 1];
+    let mut summed = 0;
+    for row in 0..=last {
+        let target = labels[row].parse().unwrap_or(f64::NAN);
+        let numbers = values[row * width..][..width].iter().copied().chain([target]);
+        let known = numbers.enumerate().filter(|(_, number)| number.is_normal());
+        let is_sum =
+            |(column, number): &(usize, f64)| (number - sums[*column]).abs() <= 1e-4 * number.abs();
+        let matches = known.clone().filter(is_sum).count();
+        let is_total = summed > 0 && matches > 0 && 2 * matches >= known.clone().count();
+        if is_total && mentioned.binary_search(&row).is_ok() {
+            found.insert(row);
+            sums.fill(0.0);
+            summed = 0;
+        } else {
+            for (column, number) in known {
+                sums[column] += number;
+            }
+            summed += 1;
+        }
+    }
+    // A category may be called so, too. Then few of its rows are sums.
+    if 2 * found.len() < mentioned.len() {
+        found.clear();
+    }
+    found
+}
+
 /// Whether a number is the sum of others, and far larger than each of them. `None` if it is missing.
 fn is_sum(total: f64, above: impl Iterator<Item = f64>) -> Option<bool> {
     if total.is_nan() {
@@ -60,7 +104,7 @@ fn is_sum(total: f64, above: impl Iterator<Item = f64>) -> Option<bool> {
     Some(total.abs() > 2.0 * largest && (total - sum).abs() <= 1e-4 * total.abs())
 }
 
-/// Leaves out a first column of row numbers without a name, as pandas writes it. Says if other columns only count the rows, or never change.
+/// Leaves out a first column of row numbers without a name, as pandas writes it. Says if other columns never change.
 pub(super) fn columns(raw: &mut Raw) {
     let Values::Numbers(values) = &mut raw.values else { return };
     let TableHead { names, kinds, .. } = &mut raw.head;
@@ -88,43 +132,6 @@ pub(super) fn columns(raw: &mut Raw) {
         (!constant.is_empty())
             .then(|| format!("the same in all rows, so nothing is learned from: {constant}")),
     );
-    let counts = |column: &ArrayView1<'_, f64>| {
-        column.len() >= COUNTED_MIN && column.windows(2).into_iter().all(|w| w[1] == w[0] + 1.0)
-    };
-    if let Some(index) = values.columns().into_iter().position(|column| counts(&column)) {
-        let name =
-            names.get(index).map_or_else(|| format!("{}", index + 1), |name| format!("{name:?}"));
-        raw.notes.push(format!(
-            "warning: column {name} only counts the rows; if it is no measurement, leave it out with --ignore-columns"
-        ));
-    }
-}
-
-/// Warns of numbers such as -999, if several rows have one that is far from all others of its column.
-pub(super) fn codes_for_missing(raw: &Raw) -> Option<String> {
-    let Values::Numbers(values) = &raw.values else { return None };
-    let mut codes = vec![None; values.ncols()];
-    for row in values.rows() {
-        let found = codes.iter_mut().zip(row).filter(|(_, value)| CODES.contains(&value.abs()));
-        found.for_each(|(code, value)| {
-            *code = Some(*value).filter(|value| value.abs() > code.map_or(0.0, f64::abs)).or(*code)
-        });
-    }
-    let names = raw.head.features();
-    let named = |(index, code): (usize, Option<f64>)| {
-        let (code, column) = (code?, values.column(index));
-        let rows = column.iter().filter(|value| **value == code).count();
-        let others = || column.iter().copied().filter(|value| *value != code);
-        let (low, high) = (others().reduce(f64::min)?, others().reduce(f64::max)?);
-        let name =
-            names.get(index).map_or_else(|| format!("column {}", index + 1), |name| excerpt(name));
-        (rows > 1 && low < high && (low - code).max(code - high) > high - low)
-            .then(|| format!("{code} in {name}"))
-    };
-    let found = listed(codes.into_iter().enumerate().filter_map(named));
-    (!found.is_empty()).then(|| {
-        format!("warning: some numbers are far from all others: {found}; if they stand for missing values, empty these cells")
-    })
 }
 
 /// Whether all numbers are whole and different.

@@ -15,10 +15,12 @@ pub(super) use judge::ReleasedJudge;
 
 use crate::model::math::Math;
 use crate::run::manifest::{
-    DIRECT_VERSION, HARDENED_VERSION, LOCAL_STEPS_VERSION, Manifest, OLDEST_VERSION,
-    RATINGS_VERSION, REFERENCES_VERSION, VERDICTS_VERSION,
+    DIRECT_VERSION, HARDENED_VERSION, LOCAL_STEPS_VERSION, MOMENTA_VERSION, Manifest,
+    OLDEST_VERSION, RATINGS_VERSION, REFERENCES_VERSION, VERDICTS_VERSION,
 };
 use crate::run::ruleset::{Ruleset, SparseRuleset, SubspaceRuleset};
+
+const RELEASE_0_8: Ruleset = Ruleset { mended_tables: false, ..Ruleset::PRESENT };
 
 const RELEASE_0_7: Ruleset = Ruleset {
     awaited_members: false,
@@ -27,7 +29,7 @@ const RELEASE_0_7: Ruleset = Ruleset {
     capped_voters: false,
     numbered_columns: false,
     subspace: SubspaceRuleset { awaited_arrivals: false, ..Ruleset::PRESENT.subspace },
-    ..Ruleset::PRESENT
+    ..RELEASE_0_8
 };
 
 const RELEASE_0_6: Ruleset = Ruleset {
@@ -89,6 +91,7 @@ impl Manifest {
             VERDICTS_VERSION => &RELEASE_0_5,
             DIRECT_VERSION => &RELEASE_0_6,
             RATINGS_VERSION => &RELEASE_0_7,
+            MOMENTA_VERSION => &RELEASE_0_8,
             _ => &Ruleset::PRESENT,
         }
     }

@@ -6,6 +6,7 @@ use anyhow::{Context, Result, bail, ensure};
 use rumormill::data::source::DataFormat;
 use rumormill::model::objective::{BLACK_BOX, Objective, Scratch, Split};
 
+use crate::cli::model::hints::HintFlags;
 use crate::cli::model::models::description;
 use crate::cli::model::source::{ModelSource, model};
 use crate::cli::which_run::fitting;
@@ -35,6 +36,8 @@ pub(crate) struct EvalArgs {
     /// Format of the data file, overriding its suffix: csv, libsvm, idx
     #[arg(long, requires = "data")]
     format: Option<DataFormat>,
+    #[command(flatten)]
+    hints: HintFlags,
     /// The command that computes the model, if the run was made with --program
     #[arg(long, value_name = "COMMAND", conflicts_with = "data")]
     program: Option<crate::program::Program>,
@@ -71,7 +74,7 @@ pub(crate) fn run(args: &EvalArgs) -> Result<u8> {
             (format!("held-out rows of {}", file.run.data), held_out, Arc::clone(&prepared.dataset))
         }
         Some(data) => {
-            let dataset = file.other_data(data, args.format)?;
+            let dataset = file.other_data(data, args.format, args.hints.hints())?;
             let ours = &prepared.dataset;
             if (dataset.features, dataset.classes) != (ours.features, ours.classes) {
                 bail!(

@@ -8,7 +8,7 @@ use rumormill::data::cells::canonical;
 use rumormill::data::file::{DataFile, FileFormat};
 use rumormill::data::kind::Kind;
 use rumormill::data::source::{Content, DataSource, is_idx_folder};
-use rumormill::data::{Raw, Values, class_doubts, text};
+use rumormill::data::{Raw, Values, are_hardly_classes, text};
 use rumormill::model::objective::language::LanguageTask;
 
 use crate::config::inputs::Inputs;
@@ -148,7 +148,7 @@ fn described(raw: &Raw, apart: &BTreeSet<usize>, content: Content) -> String {
                 Kind::Words(words) => {
                     format!("words: {}", some(words.iter().map(|word| format!("{word:?}"))))
                 }
-                Kind::Text => "texts, which are left out".into(),
+                Kind::Text => "texts or identifiers, which are left out".into(),
             };
             text += &format!("{name:<20}  {holds}\n");
             first += kind.features();
@@ -170,14 +170,12 @@ fn described(raw: &Raw, apart: &BTreeSet<usize>, content: Content) -> String {
             text += &format!("{name:<20}  the numbers to predict, from {low} to {high}\n");
         }
         _ => {
-            let (names, rows): (Vec<String>, Vec<usize>) =
-                labels.iter().map(|(label, rows)| ((*label).to_owned(), *rows)).take(1000).unzip();
-            let labels = labels.iter().map(|(label, rows)| format!("{label} ({rows})"));
-            text += &format!("{name:<20}  the labels: {}\n", some(labels));
-            class_doubts(&names, &rows, raw.head.label.as_deref())
-                .iter()
-                .take(SHOWN)
-                .for_each(|doubt| text += &format!("{doubt}\n"));
+            let shown = labels.iter().map(|(label, rows)| format!("{label} ({rows})"));
+            text += &format!("{name:<20}  the labels: {}\n", some(shown));
+            if are_hardly_classes(labels.len(), raw.labels.len()) {
+                text += "most classes have only one or two rows; name another column with \
+                         --label-column, or predict numbers with --task regression\n";
+            }
         }
     }
     text

@@ -6,6 +6,7 @@ use std::path::{Path, PathBuf};
 use anyhow::{Context, Result, bail};
 use rumormill::data::cells::canonical;
 use rumormill::data::file::{DataFile, Found, Look};
+use rumormill::data::labels::align;
 use rumormill::data::source::{Content, DIGITS, DataFormat, DataSource, is_idx_folder};
 use rumormill::data::{Features, ModelInput, Purpose, Values};
 use tempfile::TempDir;
@@ -59,9 +60,11 @@ pub(crate) fn run(args: &PredictArgs) -> Result<u8> {
         None => look(path),
     };
     let (predictions, mut labels) = predictions(&model, args, &look)?;
-    let respelled =
-        (!model.classes.is_empty()).then(|| rumormill::data::respell(&mut labels, &model.classes));
-    respelled.flatten().inspect(|note| say!("{note}"));
+    if !model.classes.is_empty()
+        && let Some(note) = align(&mut labels, &model.classes)
+    {
+        say!("{note}");
+    }
     let names = &["prediction", "probability"][..1 + usize::from(!model.classes.is_empty())];
     // A pipe can be read only once.
     let is_whole = input.is_some() || Path::new(&args.data).is_file() || !args.keep.is_empty();
@@ -83,6 +86,9 @@ pub(crate) fn run(args: &PredictArgs) -> Result<u8> {
     }
     lines.write(args)?;
     warn_of_unknown(&model.classes, &labels);
+    // Rows without a label are neither right nor wrong.
+    let (predictions, labels): (Vec<Prediction>, Vec<String>) =
+        predictions.into_iter().zip(labels).filter(|(_, label)| !label.is_empty()).unzip();
     if let Some(score) = score(&model, &predictions, &labels) {
         say!("{} rows, {score}", predictions.len());
         let classes = predictions.iter().map(|prediction| match prediction {
@@ -176,11 +182,15 @@ fn predictions(
             head: &model.head,
             features: model.features,
             purpose: Purpose::Prediction,
+            classes: &model.classes,
+            scales: &model.scales(),
         }),
     )?;
     raw.notes
         .iter()
-        .filter(|note| note.starts_with("warning") || note.contains("sheet"))
+        .filter(|note| {
+            note.starts_with("warning") || note.contains("sheet") || note.contains("missing values")
+        })
         .for_each(|note| say!("{note}"));
     if let Values::Numbers(rows) = &raw.values
         && let missing @ 1.. = rows.iter().filter(|value| value.is_nan()).count()
@@ -209,7 +219,7 @@ fn predictions(
 
 /// How good the predictions are, if the labels are known.
 fn score(model: &Exported, predictions: &[Prediction], labels: &[String]) -> Option<String> {
-    if labels.iter().all(String::is_empty) {
+    if labels.is_empty() {
         return None;
     }
     let count = labels.len() as f64;

@@ -5,6 +5,7 @@ use std::path::PathBuf;
 use rumormill::data::cells::Columns;
 use rumormill::data::kind::DecimalMark;
 
+use crate::cli::model::hints::HintFlags;
 use crate::config::inputs::YesOrNo;
 
 /// Predict classes, numbers or texts with a trained model. The result is a line per row, as CSV.
@@ -32,6 +33,8 @@ pub(crate) struct PredictArgs {
     /// Columns to leave out, by name or by number from 1, separated by commas. Needed if the file does not name them
     #[arg(long, value_name = "COLUMNS", value_delimiter = ',')]
     pub(super) ignore_columns: Vec<String>,
+    #[command(flatten)]
+    hints: HintFlags,
     /// Columns to copy into the result, such as an id, by name or by number from 1, separated by commas
     #[arg(long, value_name = "COLUMNS", value_delimiter = ',')]
     pub(super) keep: Vec<String>,
@@ -59,6 +62,7 @@ impl PredictArgs {
             text,
             ignored,
             decimal: self.decimal,
+            hints: self.hints.hints(),
             header: self.header.map(|answer| answer == YesOrNo::Yes),
             ..Columns::default()
         }

@@ -73,15 +73,22 @@ pub(super) fn run(path: &Path, args: &PredictArgs) -> Result<u8> {
         predicted.push(class);
     }
     write(&["prediction", "probability"], cells)?;
-    let labels = of_texts(raw.labels);
+    let mut labels = of_texts(raw.labels);
+    let respelled = rumormill::data::labels::align(&mut labels, &trained.labels);
     let is_known =
         |label: &String| trained.labels.iter().any(|class| canonical(class) == canonical(label));
     if !args.keep.is_empty() && columns.label.is_none() && !labels.iter().any(is_known) {
         // The other column of two is the one to keep, such as an id.
         return Ok(0);
     }
+    if let Some(note) = respelled {
+        say!("{note}");
+    }
     warn_of_unknown(&trained.labels, &labels);
-    if labels.iter().any(|label| !label.is_empty()) {
+    // Rows without a label are neither right nor wrong.
+    let (predicted, labels): (Vec<usize>, Vec<String>) =
+        predicted.into_iter().zip(labels).filter(|(_, label)| !label.is_empty()).unzip();
+    if !labels.is_empty() {
         let is_right = |(class, label): &(&usize, &String)| {
             canonical(&trained.labels[**class]) == canonical(label)
         };
