@@ -351,7 +351,8 @@ impl Clues {
 
     /// What people should know if the column is read as this kind: which of its cells are no plain numbers, and what follows.
     pub(super) fn remark(&self, kind: &Kind) -> Option<Remark> {
-        let has_digit = |cell: &str| cell.contains(|letter: char| letter.is_ascii_digit());
+        let is_letter =
+            |unit: &str| matches!(unit.as_bytes(), [byte] if byte.is_ascii_alphabetic());
         let stray = self.stray.as_ref().map(|(_, cell)| super::excerpt(cell));
         match (kind, stray) {
             (Kind::Number, Some(cell)) if !cell.contains(':') => Some(Remark::Note(format!(
@@ -360,21 +361,26 @@ impl Clues {
             (Kind::Text, Some(cell)) if is_list_of_numbers(&cell) => Some(Remark::Loss(format!(
                 "is nested, with cells such as {cell:?}; give each element a column of its own"
             ))),
-            (Kind::Text, _) if 2 * self.strays > self.cells => None,
-            // Codes such as tickets have digits, and remarks among measurements have none.
-            (Kind::Text, Some(cell)) if !self.stray_words.iter().any(|word| has_digit(word)) => {
-                Some(Remark::Loss(format!(
-                    "has numbers, but also cells such as {cell:?}; if these are no values, list \
-                     them with --missing-values"
-                )))
-            }
-            // Capitals after a number are codes, as in the seat 12A.
-            (Kind::Text, None) if self.units.iter().any(|unit| *unit != unit.to_uppercase()) => {
+            (Kind::Text, Some(cell)) if self.has_measurements() => Some(Remark::Loss(format!(
+                "has numbers, but also cells such as {cell:?}; correct these, or list them with \
+                 --missing-values"
+            ))),
+            // Single letters after a number are codes, as in the seat 12A.
+            (Kind::Text, None) if !self.units.iter().all(|unit| is_letter(unit)) => {
                 let units = super::listed(self.units.iter().cloned());
                 Some(Remark::Loss(format!("has numbers in several units ({units}); convert them")))
             }
             _ => None,
         }
+    }
+
+    /// Whether a column with other cells among its numbers holds measurements. Codes such as tickets
+    /// have no decimals, and their other cells have digits, too.
+    fn has_measurements(&self) -> bool {
+        let has_digit = |cell: &String| cell.contains(|letter: char| letter.is_ascii_digit());
+        let decimals = self.only[0].0 + self.only[1].0 + self.open.0;
+        4 * decimals > self.cells
+            || (2 * self.strays <= self.cells && !self.stray_words.iter().any(has_digit))
     }
 
     /// The column, if it holds numbers.

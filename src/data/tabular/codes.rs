@@ -204,8 +204,13 @@ fn meaning(code: f64, numbers: &[f64]) -> Option<Meaning> {
     if count < OTHERS_MIN || low == high {
         return None;
     }
+    let distance = (low - code).max(code - high);
     // The distance from the other values, in units of their range.
-    let gap = (low - code).max(code - high) / (high - low);
+    let gap = distance / (high - low);
+    // The year 99 is near the years 92 to 95, however narrow their range is.
+    if 3.0 * distance < code.abs() {
+        return None;
+    }
     if code < 0.0 {
         return (gap > 1.0 || low >= 0.0).then_some(Meaning::Missing);
     }
@@ -227,7 +232,8 @@ fn meaning(code: f64, numbers: &[f64]) -> Option<Meaning> {
 /// What a code means that a model's training rows did not show. Their values had this mean and
 /// standard deviation.
 fn meaning_for_model(code: f64, numbers: &[f64], (mean, deviation): (f64, f64)) -> Option<Meaning> {
-    let is_unusual = (code - mean).abs() > UNUSUAL * deviation;
+    let distance = (code - mean).abs();
+    let is_unusual = distance > UNUSUAL * deviation && 3.0 * distance > code.abs();
     let has_others = others(code, numbers).count() >= OTHERS_MIN;
     if has_others && (is_unusual || code < 0.0) {
         meaning(code, numbers)
@@ -235,6 +241,6 @@ fn meaning_for_model(code: f64, numbers: &[f64], (mean, deviation): (f64, f64)) 
         Some(Meaning::Missing)
     } else {
         // With few rows, only a number far beyond the long tail of a column stands out.
-        ((code - mean).abs() > UNUSUAL * UNUSUAL * deviation).then_some(Meaning::Unclear)
+        (is_unusual && distance > UNUSUAL * UNUSUAL * deviation).then_some(Meaning::Unclear)
     }
 }

@@ -16,65 +16,20 @@ const COUNTED_MIN: usize = 20;
 const ROWS_PER_ID_MAX: usize = 10;
 
 /// Last words of the names of identifiers.
-const IDS: [&str; 3] = ["id", "uid", "uuid"];
+const IDS: &str = "id uid uuid";
 
 /// Last words that may also end the name of a measurement, as in `atomic number`.
-const NUMBERS: [&str; 5] = ["no", "nr", "num", "number", "nummer"];
+const NUMBERS: &str = "no nr num number nummer";
 
-/// Whole names of columns that number rows. pandas and R leave the name empty.
-const ROW_NUMBERS: [&str; 27] = [
-    "",
-    "case",
-    "customer",
-    "idx",
-    "index",
-    "key",
-    "lfdnr",
-    "line",
-    "no",
-    "nr",
-    "number",
-    "obs",
-    "observation",
-    "participant",
-    "patient",
-    "record",
-    "respondent",
-    "row",
-    "rowid",
-    "rownames",
-    "rownumber",
-    "sample",
-    "serial",
-    "slno",
-    "sno",
-    "subject",
-    "unnamed0",
-];
+/// Whole names of columns that number rows. pandas and R may also leave the name empty.
+const ROW_NUMBERS: &str = "case customer idx index key lfdnr line no nr number obs observation \
+    participant patient record respondent row rowid rownames rownumber sample serial slno sno \
+    subject unnamed0";
 
-/// Words in the names of measurements that may rise by one from row to row.
-const TIMES: [&str; 20] = [
-    "age",
-    "date",
-    "day",
-    "days",
-    "epoch",
-    "hour",
-    "jahr",
-    "minute",
-    "month",
-    "period",
-    "quarter",
-    "second",
-    "step",
-    "t",
-    "tag",
-    "time",
-    "timestamp",
-    "week",
-    "year",
-    "years",
-];
+/// Words in the names of measurements. These may rise by one from row to row, too.
+const MEASURES: &str = "age amount area date day days depth distance dose epoch height hour jahr \
+    length load mass minute month period price quarter score second size speed step t tag \
+    temperature time timestamp week weight width x y year years";
 
 /// What the name and the values of a column say about it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -141,6 +96,10 @@ impl TableReader<'_> {
 
 /// The words of a name such as `PassengerId` or `order_no`, without capitals.
 fn words(name: &str) -> Vec<String> {
+    // R calls its row numbers `X`, which must not pass for the measurement `x`.
+    if name == "X" {
+        return vec![name.into()];
+    }
     let letters: Vec<char> = name.chars().collect();
     let words = letters
         .split(|letter| !letter.is_alphanumeric())
@@ -148,13 +107,17 @@ fn words(name: &str) -> Vec<String> {
     words.map(|word| word.iter().collect::<String>().to_lowercase()).collect()
 }
 
-fn ends_with(name: &[String], endings: &[&str]) -> bool {
-    name.last().is_some_and(|word| endings.contains(&word.as_str()))
+fn is_among(word: &str, list: &str) -> bool {
+    list.split(' ').any(|other| other == word)
+}
+
+fn ends_with(name: &[String], endings: &str) -> bool {
+    name.last().is_some_and(|word| is_among(word, endings))
 }
 
 /// Whether a column with this number of `different` values is called an identifier, and is one.
 fn names_rows(name: &Option<impl AsRef<[String]>>, different: usize, rows: usize) -> bool {
-    name.as_ref().is_some_and(|name| ends_with(name.as_ref(), &IDS))
+    name.as_ref().is_some_and(|name| ends_with(name.as_ref(), IDS))
         && (different == rows || different >= COUNTED_MIN && rows <= ROWS_PER_ID_MAX * different)
 }
 
@@ -166,11 +129,12 @@ fn judge_numbers(
 ) -> Verdict {
     let known = numbers.filter(|number| !number.is_nan());
     let words = name.unwrap_or_default();
-    let is_row_number = name.is_some() && ROW_NUMBERS.contains(&words.concat().as_str());
-    let is_called_number = ends_with(words, &NUMBERS);
+    let is_row_number =
+        name.is_some_and(|name| name.is_empty() || is_among(&name.concat(), ROW_NUMBERS));
+    let is_called_number = ends_with(words, NUMBERS) && is_first;
     let counts = known.clone().zip(known.clone().skip(1)).all(|(before, now)| now == before + 1.0);
     let is_candidate =
-        is_first || counts || is_row_number || is_called_number || ends_with(words, &IDS);
+        is_first || counts || is_row_number || is_called_number || ends_with(words, IDS);
     if !is_candidate || known.clone().any(|number| number.fract() != 0.0) {
         return Verdict::Feature;
     }
@@ -185,9 +149,9 @@ fn judge_numbers(
     if names_rows(&name, different.len(), rows) || (is_row_number && is_unique && is_dense) {
         return Verdict::Identifier;
     }
-    let is_time = words.iter().any(|word| TIMES.contains(&word.as_str()));
-    let may_count = is_dense || is_row_number || is_called_number;
-    if is_unique && may_count && !is_time && rows >= COUNTED_MIN {
+    let is_measured = words.iter().any(|word| is_among(word, MEASURES));
+    let may_count = is_dense || (is_first && is_row_number) || is_called_number;
+    if is_unique && may_count && !is_measured && rows >= COUNTED_MIN {
         Verdict::Counter
     } else {
         Verdict::Feature

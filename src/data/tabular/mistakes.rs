@@ -118,11 +118,11 @@ fn measurements_and_categories_stay() {
 
 #[test]
 fn a_counter_of_another_name_needs_a_flag_if_the_labels_follow_it() {
-    let text = numbered("dose", |row| row + 1);
+    let text = numbered("site", |row| row + 1);
     let error = refusal(&text);
     assert!(error.contains("--ignore-columns 1") && error.contains("--trust-columns 1"), "{error}");
     assert_eq!(load(&text, hinted("1", "")).unwrap().features, 2);
-    let mixed = table("dose,weight,kind\n", |row| format!("{row},{},{}", weight(row), row % 2));
+    let mixed = table("site,weight,kind\n", |row| format!("{row},{},{}", weight(row), row % 2));
     assert_eq!(load(&mixed, Columns::default()).unwrap().head.names, ["weight"]);
 }
 
@@ -187,6 +187,9 @@ fn codes_for_missing_values_are_empty_cells() {
     for columns in [hinted("weight", ""), literal()] {
         assert!(load(&with_code("-999"), columns).unwrap().columns[1].0 < 0.01, "a wide column");
     }
+    let years =
+        table("year,kind\n", |row| format!("{},{}", [94, 95, 95, 99][row % 4], sorted(row)));
+    assert_eq!(load(&years, Columns::default()).unwrap().head.codes, []);
     let targets = |code: &str| {
         let target =
             |row| if row % 10 == 3 { code.into() } else { (2.0 * weight(row)).to_string() };
@@ -229,7 +232,7 @@ fn other_units_are_refused_unless_the_column_is_trusted() {
     let train = in_unit("weight (kg)", 1.0);
     for (text, says) in [
         (in_unit("weight (lb)", 2.2), "is in lb, but the model's is in kg"),
-        (in_unit("weight", 2.2), "has values around 176"),
+        (in_unit("weight", 2.2), "has values around 177"),
         (in_unit("weight", 0.001), "has values around 0.08"),
         ("weight,kind\n80000,cat\n".into(), "has values around 80000"),
     ] {
@@ -312,6 +315,8 @@ fn numbers_that_would_be_lost_are_refused() {
             .map_or(format!("{row}.5"), |word| (*word).into())
     });
     assert!(refusal(&remarks).contains("--missing-values"));
+    let signs = with(|row| format!("{row}.5{}", ["", "-"][row % 2]));
+    assert!(refusal(&signs).contains("cells such as \"1.5-\""));
     assert_eq!(load(&remarks, hinted("", "lost,broken,late,refused")).unwrap().features, 2);
     assert_eq!(hash(&with(|row| format!("{row}{}", ["A", "B"][row % 2]))), hash(&clean()));
 }

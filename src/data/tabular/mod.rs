@@ -319,7 +319,9 @@ impl<'a> TableReader<'a> {
             return Ok(plain);
         }
         let found = tidy::subtotals(&plain.values, &plain.labels, &plain.totals);
-        let Some(&first) = found.first() else { return Ok(plain) };
+        // A last row of totals needs no second pass.
+        let is_above_last = |first: &&usize| **first + 1 < plain.labels.len();
+        let Some(&first) = found.first().filter(is_above_last) else { return Ok(plain) };
         self.notes.push(format!(
             "rows with totals that are left out: {}, the first in line {}",
             found.len(),
