@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use super::cells::canonical;
 use super::kind::{answer, plain_word};
+use super::labels::shared_meaning;
 use super::summary::Summary;
 use super::{excerpt, listed};
 
@@ -35,7 +36,7 @@ pub(super) fn united<'a>(founders: impl Iterator<Item = &'a Summary> + Clone) ->
     for founder in founders.clone() {
         let mut own = BTreeMap::new();
         for label in founder.classes.keys() {
-            let meaning = meaning(label, are_answers);
+            let meaning = shared_meaning(label, are_answers);
             let is_apart = own
                 .insert(meaning.clone(), canonical(label))
                 .is_some_and(|other| other != canonical(label));
@@ -46,7 +47,7 @@ pub(super) fn united<'a>(founders: impl Iterator<Item = &'a Summary> + Clone) ->
     let renamed = |founder: &Summary| {
         let mut classes = BTreeMap::new();
         for (label, rows) in &founder.classes {
-            let (is_apart, _, name) = names[&meaning(label, are_answers)];
+            let (is_apart, _, name) = names[&shared_meaning(label, are_answers)];
             let stays = is_apart || canonical(name) == canonical(label);
             *classes.entry(if stays { label } else { name }.clone()).or_default() += rows;
         }
@@ -56,6 +57,7 @@ pub(super) fn united<'a>(founders: impl Iterator<Item = &'a Summary> + Clone) ->
 }
 
 /// Replaces the labels that are another way to write one of these classes. Returns a note that says which.
+/// Stored runs with own rows depend on these rules. [`labels`](super::labels) has those of new runs.
 pub fn respell(labels: &mut [String], classes: &[String]) -> Option<String> {
     let are_answers = classes.iter().all(|class| bit(class).is_some());
     let mut known = BTreeMap::<String, Vec<&String>>::new();

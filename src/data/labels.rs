@@ -107,6 +107,17 @@ fn meaning(label: &str, are_answers: bool) -> String {
     }
 }
 
+/// The [meaning] of a label among those of several sites. Short ones keep their capitals.
+pub(super) fn shared_meaning(label: &str, are_answers: bool) -> String {
+    let meaning = meaning(label, are_answers);
+    if is_code(&meaning) { canonical(label) } else { meaning }
+}
+
+/// Whether a label without capitals is so short that they may count.
+fn is_code(folded: &str) -> bool {
+    folded.chars().count() <= CODE_LEN_MAX && !["no", "ok"].contains(&folded)
+}
+
 /// Writes each label as the class that it means, and empties those that stand for a missing one.
 /// Returns a note that says which were respelled.
 pub fn align(labels: &mut [String], classes: &[String]) -> Option<String> {
@@ -262,9 +273,7 @@ fn may_differ(a: &str, b: &str, are_answers: bool) -> bool {
             && plain_a.chars().next() != plain_b.chars().next();
     }
     let capitals = |label: &str| label.replace(|letter: char| !letter.is_uppercase(), "");
-    plain_a.chars().count() <= CODE_LEN_MAX
-        && !["no", "ok"].contains(&plain_a.as_str())
-        && capitals(a) != capitals(b)
+    is_code(&plain_a) && capitals(a) != capitals(b)
 }
 
 #[cfg(test)]
@@ -295,6 +304,12 @@ mod tests {
         for apart in ["A+,A-,A", "C,C#,C++", "1-2,12,1 2", "-1,1,0", "t-1,t1", "N,T", ".,..,-"] {
             assert_eq!(mended(apart, &Columns::default()).unwrap(), apart);
         }
+    }
+
+    #[test]
+    fn sites_share_the_classes_that_one_table_would_have() {
+        let is_same = |a, b| shared_meaning(a, false) == shared_meaning(b, false);
+        assert!(is_same("Cat", "cat") && is_same("No", "no") && !is_same("Aa", "aa"));
     }
 
     #[test]
