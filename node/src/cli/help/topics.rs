@@ -91,7 +91,10 @@ const MODELS: &[Topic] = &[
         usual: "data model keep out",
         ..topic("predict", "Apply a trained model to new rows", &["--data new.csv"])
     },
-    topic("eval", "Evaluate a model on held-out rows", &["--data-dir a --data test.csv"]),
+    Topic {
+        usual: "data-dir model data json",
+        ..topic("eval", "Evaluate a model on held-out rows", &["--data-dir a --data test.csv"])
+    },
     topic("export", "Write a node's model for PyTorch or ONNX", &["--data-dir a"]),
     topic("models", "List or remove the models of earlier runs", &["", "rm digits"]),
     Topic {
