@@ -67,7 +67,7 @@ fn a_local_run_without_a_place_for_its_model_needs_an_export() {
     fs::write(home.path("rumormill"), "a file where the folder would be").unwrap();
     let local = "local --nodes 1 --no-page --model softmax --rounds 16 --data clean.csv";
     let ended = home.run(local, 1);
-    assert!(ended.stderr.contains("no place to keep") && ended.stdout.is_empty(), "{ended:#?}");
+    assert!(ended.stderr.contains("could not be kept") && ended.stdout.is_empty(), "{ended:#?}");
     home.run(&format!("{local} --export out"), 0);
     assert!(home.path("out/model.safetensors").is_file());
 }

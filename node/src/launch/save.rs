@@ -222,8 +222,10 @@ impl Keeper {
         }
         if !folder.path.join(MODEL).exists() {
             let path = folder.path.join(ADAPTER);
+            let weights = self.file.node.inputs.weights.as_deref().unwrap_or("MODEL");
             say!(
-                "the adapters are kept in {}, for --adapter of `predict` and `chat`",
+                "the adapters are kept as {:?}; use them with `rumormill chat {weights} --adapter {}`",
+                folder.name(),
                 path.display()
             );
             return exported;

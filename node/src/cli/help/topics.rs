@@ -91,7 +91,10 @@ const MODELS: &[Topic] = &[
         usual: "data model keep out",
         ..topic("predict", "Apply a trained model to new rows", &["--data new.csv"])
     },
-    topic("eval", "Evaluate a model on held-out rows", &["--data-dir a --data test.csv"]),
+    Topic {
+        usual: "data-dir model data json",
+        ..topic("eval", "Evaluate a model on held-out rows", &["--data-dir a --data test.csv"])
+    },
     topic("export", "Write a model for PyTorch or ONNX", &["", "--data-dir a --format onnx"]),
     topic("models", "List or remove the models of earlier runs", &["", "rm digits"]),
     Topic {
@@ -188,7 +191,7 @@ pub(super) const USUAL_FLAGS: &[(&str, &str)] = &[
 pub(super) const FLAG_GROUPS: [(&str, &str); 11] = [
     (
         "Data",
-        "data test shards format sheet label-column text-column ignore-columns header missing decimal program program-timeout",
+        "data test shards format sheet label-column text-column ignore-columns trust-columns header missing missing-values spellings decimal program program-timeout",
     ),
     (
         "Training",

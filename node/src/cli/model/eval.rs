@@ -6,6 +6,7 @@ use anyhow::{Context, Result, bail, ensure};
 use rumormill::data::source::DataFormat;
 use rumormill::model::objective::{BLACK_BOX, Objective, Scratch, Split};
 
+use crate::cli::model::hints::HintFlags;
 use crate::cli::model::models::{announce_kept, kept_by_name};
 use crate::cli::model::source::{ModelSource, model};
 use crate::cli::which_run::LastRun;
@@ -33,6 +34,8 @@ pub(crate) struct EvalArgs {
     /// Format of the data file, overriding its suffix: csv, libsvm, idx
     #[arg(long, requires = "data")]
     format: Option<DataFormat>,
+    #[command(flatten)]
+    hints: HintFlags,
     /// The command that computes the model, if the run was made with --program
     #[arg(long, value_name = "COMMAND", conflicts_with = "data")]
     program: Option<crate::program::Program>,
@@ -73,7 +76,7 @@ pub(crate) fn run(args: &EvalArgs) -> Result<u8> {
             )
         }
         Some(data) => {
-            let dataset = file.other_data(data, args.format)?;
+            let dataset = file.other_data(data, args.format, args.hints.hints())?;
             let ours = &prepared.dataset;
             if (dataset.features, dataset.classes) != (ours.features, ours.classes) {
                 bail!(

@@ -47,7 +47,7 @@ pub(crate) fn run(args: &LocalArgs, topology: &Topology, remote: &Remote) -> Res
         Some(_) => None,
         None => Some(
             home()
-                .and_then(|home| RunFolder::new(&home, &plan.dataset.name))
+                .and_then(|home| RunFolder::new(&home, &plan.dataset.name, args.algorithm.name()))
                 .context("there is no place to keep the model without --export")?,
         ),
     };
