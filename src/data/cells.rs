@@ -43,6 +43,8 @@ pub struct Columns {
     /// Whether a table is read as releases up to 0.8.0 did it: row numbers are features, -999 is a
     /// number, each spelling is a class, and equal rows are always held out together.
     pub is_literal: bool,
+    /// Labels that are read as others, each as `OLD=NEW`.
+    pub renamed_labels: Vec<String>,
     /// Whether the labels are numbers to predict.
     pub has_targets: bool,
     /// Whether a summary of the rows leaves this machine. Then a file is refused if an ignored column would be in it.
@@ -188,13 +190,9 @@ pub(super) fn is_same_unit(a: &str, b: &str) -> bool {
     plain(a) == plain(b)
 }
 
-/// A warning if a column has another unit in a file than in the `run`.
-pub(super) fn other_unit(column: &str, own: Option<&str>, run: Option<&str>) -> Option<String> {
-    let (own, run) = own.zip(run).filter(|(own, run)| !is_same_unit(own, run))?;
-    let [column, own, run] = [column, own, run].map(super::excerpt);
-    Some(format!(
-        "warning: column {column} is in {own} here, but the model's is in {run}; nothing is converted, so write it in {run}"
-    ))
+/// Whether the user has named a column among the `asked` ones.
+pub(super) fn is_among(name: &str, asked: &[String]) -> bool {
+    asked.iter().any(|asked| plain_name(asked) == plain_name(name))
 }
 
 /// A label in one form, so that `1`, `01`, `+1` and `1.0` are one class, and so are `true` and `True`. Accents have one code. Other numbers may be

@@ -1,12 +1,13 @@
 //! Compares the founders' [summaries](super::summary) before a run is made with them.
 //!
-//! Sites write the same thing in other codes and units. A summary cannot tell that from a real difference between sites. So nothing is
-//! converted or refused here: people are shown both sides.
+//! Codes and units that evidently differ [stop the run](super::mismatch). This module finds what may as well be a real
+//! difference between sites, which people are only shown.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
+use super::cells::canonical;
 use super::classes;
-use super::kind::{Kind, place_of};
+use super::kind::{Kind, OTHER, place_of};
 use super::schema::Outline;
 use super::summary::{ColumnSummary, Moments, Summary};
 use super::{Scaling, excerpt, listed};
@@ -17,8 +18,11 @@ const APART: f64 = 2.5;
 /// They also differ if the deviation of one is this multiple of the other's, as with cents beside euros.
 const WIDER: f64 = 8.0;
 
-/// With fewer numbers, a deviation is mostly chance.
-const COMPARED_MIN: u64 = 10;
+/// A founder is unlike another one if more than this part of its rows is of classes that the other lacks.
+const EXTRA_MAX: f64 = 0.1;
+
+/// It is also unlike if it lacks the classes of more than this part of the other's rows.
+const LACKING_MAX: f64 = 1.0 / 3.0;
 
 /// A member with which a run starts.
 #[derive(Clone, Debug, PartialEq)]
@@ -44,12 +48,8 @@ pub fn differences(outline: &Outline, founders: &[Founder]) -> Vec<Difference> {
     let summaries = classes::united(founders.iter().map(|founder| &founder.summary));
     let all = || names.iter().map(String::as_str).zip(&summaries);
     let label = excerpt(outline.head.label.as_deref().unwrap_or("the labels"));
-    let of_labels = [
-        other_classes(&Vec::from_iter(all().map(|(name, own)| (name, &own.classes)))),
-        other_numbers(all().filter_map(|(name, own)| Some((name, own.target?))))
-            .map(|sides| format!("the numbers to predict, {label}, {sides}")),
-    ];
-    let of_labels = of_labels.into_iter().flatten().map(|text| (label.clone(), text));
+    let of_labels = other_numbers(all().filter_map(|(name, own)| Some((name, own.target?))))
+        .map(|sides| (label.clone(), format!("the numbers to predict, {label}, {sides}")));
     let of_column = |index: usize| {
         let column = match outline.head.names.get(index) {
             Some(name) => excerpt(name),
@@ -61,34 +61,42 @@ pub fn differences(outline: &Outline, founders: &[Founder]) -> Vec<Difference> {
         let text = other_column(&column, kind, &Vec::from_iter(sides))?;
         Some((column, text))
     };
-    let found = of_labels.chain((0..outline.summarized()).filter_map(of_column));
+    let found = of_labels.into_iter().chain((0..outline.summarized()).filter_map(of_column));
     found.map(|(column, text)| Difference { column, text }).collect()
 }
 
-/// Whether one founder has more than twice the rows of the median one, or some lack a class. Clipping all to the median costs accuracy then.
+/// Whether one founder has more than twice the rows of the median one. Clipping all to the median costs accuracy then.
 pub fn are_uneven(founders: &[Founder]) -> bool {
     let mut rows = Vec::from_iter(founders.iter().map(|founder| founder.summary.rows));
     rows.sort_unstable();
-    let classes = BTreeSet::from_iter(founders.iter().map(|own| own.summary.classes.len()));
-    classes.len() > 1 || rows.last().is_some_and(|most| *most > 2 * rows[rows.len() / 2])
+    rows.last().is_some_and(|most| *most > 2 * rows[rows.len() / 2])
 }
 
-/// Founders may lack classes. But if none has all, they may as well have other codes for the same ones.
-fn other_classes(founders: &[(&str, &BTreeMap<String, u64>)]) -> Option<String> {
-    let set = |classes: &BTreeMap<String, u64>| {
-        BTreeSet::from_iter(classes.keys().map(|class| super::cells::canonical(class)))
+/// Whether some founder has other classes than most of the others. Its updates then oppose theirs,
+/// as a liar's do.
+pub fn have_other_classes(founders: &[Founder]) -> bool {
+    let shares = |summary: &Summary| {
+        let mut shares = BTreeMap::<String, f64>::new();
+        for (class, rows) in &summary.classes {
+            *shares.entry(canonical(class)).or_default() += *rows as f64 / summary.rows as f64;
+        }
+        shares
     };
-    let (name, most) = founders.iter().max_by_key(|(name, classes)| (classes.len(), *name))?;
-    let known = set(most);
-    let (other, theirs) = founders.iter().find(|(_, classes)| !set(classes).is_subset(&known))?;
-    Some(format!(
-        "the members' classes differ: {name} has {}, but {other} has {}; if these are other codes for the same classes, write them alike",
-        shown(most.keys()),
-        shown(theirs.keys())
-    ))
+    let united = classes::united(founders.iter().map(|founder| &founder.summary));
+    let all: Vec<_> = united.iter().map(shares).collect();
+    let foreign = |own: &BTreeMap<String, f64>, other: &BTreeMap<String, f64>| {
+        let foreign = own.iter().filter(|(class, _)| !other.contains_key(*class));
+        foreign.map(|(_, share)| share).sum::<f64>()
+    };
+    all.iter().any(|own| {
+        let unlike = all
+            .iter()
+            .filter(|other| foreign(own, other) > EXTRA_MAX || foreign(other, own) > LACKING_MAX);
+        2 * unlike.count() >= all.len()
+    })
 }
 
-fn shown<'a>(words: impl Iterator<Item = &'a String>) -> String {
+pub(super) fn shown<'a>(words: impl Iterator<Item = &'a String>) -> String {
     listed(words.map(|word| format!("{:?}", excerpt(word))))
 }
 
@@ -99,7 +107,8 @@ fn other_column(column: &str, kind: &Kind, founders: &[(&str, &ColumnSummary)]) 
     });
     let words = founders.iter().filter_map(|(name, own)| match own {
         ColumnSummary::Words(words) => {
-            Some((*name, Vec::from_iter(words.keys().filter(|word| !word.is_empty()).cloned())))
+            let shared = words.keys().filter(|word| !["", OTHER].contains(&word.as_str()));
+            Some((*name, shared.cloned().collect()))
         }
         _ => None,
     });
@@ -114,14 +123,14 @@ fn other_column(column: &str, kind: &Kind, founders: &[(&str, &ColumnSummary)]) 
         let lacking = founders.iter().filter(|(_, own)| own.values() == 0);
         let names = listed(lacking.clone().map(|(name, _)| (*name).to_owned()));
         (1..founders.len()).contains(&lacking.count()).then(|| {
-            format!("{column} has no values at {names}, or values of another kind; the model learns it only from the others' rows")
+            format!("{column} has hardly any values at {names}, or values of another kind; the model learns it from the others' rows")
         })
     })
 }
 
 /// The two founders whose numbers differ most, if they do.
 fn other_numbers<'a>(founders: impl Iterator<Item = (&'a str, Moments)>) -> Option<String> {
-    let known = Vec::from_iter(founders.filter(|(_, own)| own.count >= COMPARED_MIN));
+    let known = Vec::from_iter(founders.filter(|(_, own)| own.count > 0));
     let ends = |value: fn(&Moments) -> Option<f64>| {
         let values = || known.iter().filter_map(|own| Some((value(&own.1)?, own)));
         let order = |a: &(f64, _), b: &(f64, _)| a.0.total_cmp(&b.0);
@@ -137,10 +146,7 @@ fn other_numbers<'a>(founders: impl Iterator<Item = (&'a str, Moments)>) -> Opti
         ends(|own| Some(own.mean)).filter(are_apart).or_else(|| by_deviation().filter(is_wider))?;
     let [one, other] =
         sides.map(|(name, own)| format!("{:?} ± {:?} at {name}", own.mean, own.deviation));
-    Some(format!(
-        "are about {one}, but {other}; if their units differ, convert one file, and if a code such as -999 stands for missing values, \
-         empty these cells"
-    ))
+    Some(format!("are about {one}, but {other}; if their units differ, convert one file"))
 }
 
 /// Two founders that have no word in common, if there are such.
@@ -154,4 +160,27 @@ fn other_words<'a>(founders: impl Iterator<Item = (&'a str, Vec<String>)>) -> Op
         shown(most.iter()),
         shown(theirs.iter())
     ))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_site_with_its_own_class_or_few_classes_is_unlike_the_others() {
+        // Each letter stands for 50 rows of a class.
+        let founder = |letters: &str| {
+            let mut summary = Summary { rows: 50 * letters.len() as u64, ..Summary::default() };
+            for letter in letters.chars() {
+                *summary.classes.entry(letter.into()).or_default() += 50;
+            }
+            Founder { name: String::new(), summary }
+        };
+        for (last, is_unlike) in
+            [("e", true), ("abcde", true), ("a", true), ("abc", false), ("aaaaaaabcd", false)]
+        {
+            let founders = ["abcd", "abcd", "abcd", last].map(founder);
+            assert_eq!(have_other_classes(&founders), is_unlike, "{last}");
+        }
+    }
 }

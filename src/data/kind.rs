@@ -14,6 +14,9 @@ use super::cells::is_missing;
 /// Maximum number of words of a column that become features.
 pub const WORDS_MAX: usize = 100;
 
+/// In a run with own rows, this word stands for all that are [too rare to share](super::withheld).
+pub const OTHER: &str = "<other>";
+
 /// What stands for a missing number, besides the words for any missing value.
 const NO_NUMBERS: [&str; 20] = [
     "-", "--", "–", "—", ".", "..", "n.a.", "N.A.", "#DIV/0!", "#VALUE!", "#REF!", "#NV", "#N/V",
@@ -66,6 +69,13 @@ impl Kind {
             Kind::Words(_) => 1,
             Kind::Text => 0,
         }
+    }
+
+    /// The number of words that a column knows beside [`OTHER`], if it has that one.
+    pub(super) fn words_beside_other(&self) -> Option<usize> {
+        let Kind::Words(words) = self else { return None };
+        let known = words.iter().filter(|word| !["", OTHER].contains(&word.as_str()));
+        words.iter().any(|word| word == OTHER).then(|| known.count())
     }
 
     /// The names of its features, if the column has this name.
@@ -130,14 +140,16 @@ impl Column {
                 .or_else(|| cell.parse().ok().filter(|bit| [0.0, 1.0].contains(bit))),
             Kind::Date => date(cell, self.order),
             Kind::Words(words) => {
-                let place = place_of(cell, words);
+                let known = place_of(cell, words);
+                let other = || words.iter().position(|word| word == OTHER && !cell.is_empty());
+                let place = known.or_else(other);
                 match words.len() {
                     ..=2 => out.push(place.map_or(f64::NAN, |index| index as f64)),
                     len => {
                         out.extend((0..len).map(|index| f64::from(u8::from(place == Some(index)))))
                     }
                 }
-                return place.is_some() || cell.is_empty();
+                return known.is_some() || cell.is_empty();
             }
             Kind::Text => return true,
         };

@@ -27,6 +27,7 @@ mod classes;
 pub mod conversation;
 pub mod digits;
 mod encoding;
+pub mod extract;
 pub mod file;
 pub mod folder;
 pub mod founders;
@@ -35,6 +36,8 @@ pub mod idx;
 pub mod kind;
 pub mod labels;
 pub mod libsvm;
+pub mod mismatch;
+mod renaming;
 pub mod schema;
 pub mod shard;
 mod sheet;
@@ -43,6 +46,7 @@ pub mod start;
 pub mod summary;
 pub mod tabular;
 pub mod text;
+pub mod withheld;
 
 pub use assembly::{AssembleError, SCORES};
 pub use classes::{are_hardly_classes, respell};
@@ -226,6 +230,20 @@ impl TableHead {
     /// The unit of a column: in its cells, or in brackets after its name.
     fn unit<'a>(&'a self, name: &'a str) -> Option<&'a str> {
         self.units.get(name).map(String::as_str).or_else(|| cells::unit_in_name(name))
+    }
+
+    /// The name of the column at a place, or its number from 1.
+    fn name_of(&self, place: usize) -> String {
+        self.names.get(place).cloned().unwrap_or_else(|| (place + 1).to_string())
+    }
+
+    /// Whether its columns become this number of features. It may come from a peer.
+    fn has_features(&self, features: usize) -> bool {
+        let TableHead { names, kinds, .. } = self;
+        let columns = if kinds.is_empty() { features } else { kinds.len() };
+        (names.is_empty() || names.len() == columns)
+            && (kinds.is_empty()
+                || kinds.iter().map(kind::Kind::features).sum::<usize>() == features)
     }
 
     /// The names of the features. A column of words has several. Empty if the columns have no names.

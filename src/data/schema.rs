@@ -12,7 +12,9 @@ use serde::{Deserialize, Serialize};
 use super::assembly::classes;
 use super::balance::{Balance, SMOOTHING_MIN, smoothing};
 use super::cells::{Columns, canonical, plain_name};
+use super::founders::Founder;
 use super::kind::{Kind, WORDS_MAX, place_of};
+use super::mismatch::{Mismatch, mismatches};
 use super::source::Content;
 use super::summary::{ColumnSummary, Moments, Summary};
 use super::{AssembleError, Raw, Scaling, TableHead};
@@ -62,6 +64,39 @@ impl Outline {
         }
     }
 
+    /// Takes out what the creator's summary has [withheld](super::withheld): rare words, and the
+    /// columns of identifiers and free text. The summary loses these columns, too.
+    pub(super) fn narrow_to(&mut self, summary: &mut Summary) {
+        let private = &summary.withheld.private;
+        let TableHead { names, kinds, units, codes, .. } = &mut self.head;
+        if kinds.is_empty() && private.is_empty() {
+            return;
+        }
+        kinds.resize(summary.columns.len(), Kind::Number);
+        for (kind, column) in kinds.iter_mut().zip(&summary.columns) {
+            if let (Kind::Words(words), ColumnSummary::Words(shared)) = (kind, column) {
+                words.retain(|word| shared.contains_key(word));
+            }
+        }
+        for &place in private.iter().rev() {
+            if names.is_empty() {
+                // Without names, columns are found by their places.
+                kinds[place] = Kind::Text;
+                summary.columns[place] = ColumnSummary::Numbers(Moments::default());
+            } else {
+                let name = names.remove(place);
+                units.remove(&name);
+                codes.retain(|code| code.column.as_ref() != Some(&name));
+                kinds.remove(place);
+                summary.columns.remove(place);
+            }
+        }
+        self.features = kinds.iter().map(Kind::features).sum();
+        if kinds.iter().all(|kind| *kind == Kind::Number) {
+            kinds.clear();
+        }
+    }
+
     /// Marks the columns in which the creator has no values, by its summary.
     pub(super) fn leave_open(&mut self, summary: &Summary) {
         let is_empty = |column: &ColumnSummary| matches!(column, ColumnSummary::Numbers(own) if own.count == 0);
@@ -106,13 +141,9 @@ impl Outline {
 
     /// Whether its numbers fit each other. It may come from a peer.
     pub fn is_valid(&self) -> bool {
-        let TableHead { names, kinds, .. } = &self.head;
-        let columns = if kinds.is_empty() { self.features } else { kinds.len() };
         (1..=FEATURES_MAX).contains(&self.features)
-            && (names.is_empty() || names.len() == columns)
-            && (kinds.is_empty()
-                || (self.scaling == Scaling::PerColumn
-                    && kinds.iter().map(Kind::features).sum::<usize>() == self.features))
+            && self.head.has_features(self.features)
+            && (self.head.kinds.is_empty() || self.scaling == Scaling::PerColumn)
     }
 }
 
@@ -138,6 +169,9 @@ pub struct Schema {
     /// The names of some columns that may not mean the same at all [founders](super::founders).
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub doubtful: Vec<String>,
+    /// The columns in which the founders really differ. Later members are not [compared](super::mismatch) in these.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub trusted: Vec<String>,
 }
 
 impl Schema {
@@ -200,7 +234,37 @@ impl Schema {
             scales,
             target,
             doubtful: Vec::new(),
+            trusted: Vec::new(),
         })
+    }
+
+    /// Whether the founders have shared enough to scale some feature, and the numbers to predict.
+    pub fn has_scales(&self) -> bool {
+        let varies = |(_, deviation): &(f64, f64)| *deviation > 0.0;
+        (self.outline.content.is_text() || self.scales.iter().any(varies))
+            && self.target.iter().all(varies)
+    }
+
+    /// The columns in which a member does not fit the founders together.
+    pub fn mismatches(&self, member: &Founder) -> Vec<Mismatch> {
+        let moments = |(mean, deviation): (f64, f64)| Moments::new(self.rows, mean, deviation);
+        let mut feature = 0;
+        let mut columns = Vec::new();
+        for place in 0..self.outline.summarized() {
+            let scale = self.scales.get(if self.scales.len() == 1 { 0 } else { feature });
+            columns.push(ColumnSummary::Numbers(scale.copied().map(moments).unwrap_or_default()));
+            feature += self.outline.head.kinds.get(place).map_or(1, Kind::features);
+        }
+        let classes = if self.target.is_some() { &[] } else { &self.classes[..] };
+        let summary = Summary {
+            rows: self.rows,
+            classes: classes.iter().cloned().collect(),
+            target: self.target.map(moments),
+            columns,
+            trusted: self.trusted.clone(),
+            ..Summary::default()
+        };
+        mismatches(&self.outline, member, &[Founder { name: "the run's founders".into(), summary }])
     }
 
     /// The balanced draws of the founders whose `summaries` have settled it.
@@ -321,7 +385,7 @@ fn merge_words(known: &mut Vec<String>, founders: &[&BTreeMap<String, u64>]) -> 
     words.truncate(WORDS_MAX + 1);
     words.sort();
     let scale = |(_, rows): &(String, u64)| {
-        let part = |count, mean| Moments { count, mean, deviation: 0.0 };
+        let part = |count, mean| Moments::new(count, mean, 0.0);
         let Moments { mean, deviation, .. } =
             Moments::pooled([part(all - rows, 0.0), part(*rows, 1.0)].into_iter());
         (mean, deviation)

@@ -13,8 +13,8 @@ use super::folder::parquet_files;
 use super::schema::{Outline, Schema};
 use super::summary::Summary;
 use super::{
-    AssembleError, Dataset, ModelInput, Purpose, Raw, Values, digits, holdout, idx, labels, libsvm,
-    tabular, text,
+    AssembleError, Dataset, ModelInput, Purpose, Raw, Values, digits, extract, holdout, idx,
+    labels, libsvm, renaming, tabular, text, withheld,
 };
 
 /// Seed of the built-in task: all nodes draw the same digits.
@@ -117,7 +117,7 @@ pub enum DataError {
 }
 
 /// The training rows of a source, and its held-out ones if they are apart.
-type Tables = (Raw, Option<Raw>);
+pub(super) type Tables = (Raw, Option<Raw>);
 
 impl DataSource {
     /// Reads the dataset.
@@ -128,6 +128,9 @@ impl DataSource {
         if self.data == DIGITS && !self.content.is_text() {
             self.refuse_test("the built-in dataset")?;
             return Ok(digits::dataset(DIGITS_SEED));
+        }
+        if !self.columns.renamed_labels.is_empty() {
+            return Err(self.refusal("--rename-labels is for --shards own; leave it out".into()));
         }
         let (train, test) = self.tables(None, look)?;
         let dataset = match self.content {
@@ -153,7 +156,24 @@ impl DataSource {
     pub fn outline(&self, look: Look<'_>) -> Result<(Outline, Summary), DataError> {
         let tables = self.summarized().tables(None, look)?;
         let mut outline = Outline::new(&tables.0, self.content, &self.columns);
-        let summary = self.summary(&tables, &outline)?;
+        let mut summary = self.summary(&tables, &outline)?;
+        if let (Some(label), None) = (&outline.head.label, &self.columns.label)
+            && withheld::names_private_labels(label, summary.classes.len())
+        {
+            return Err(self.refusal(format!(
+                "the labels would be those of column {:?}, which seems to hold identifiers or free text, and all \
+                 members get the labels; name their column with --label-column",
+                super::excerpt(label)
+            )));
+        }
+        outline.narrow_to(&mut summary);
+        if outline.features == 0 {
+            return Err(self.refusal(
+                "all its columns hold identifiers or free text, which stay on this machine; if one holds \
+                 categories or measurements, name it with --trust-columns"
+                    .into(),
+            ));
+        }
         outline.leave_open(&summary);
         Ok((outline, summary))
     }
@@ -175,7 +195,7 @@ impl DataSource {
     fn summary(&self, (rows, test): &Tables, outline: &Outline) -> Result<Summary, DataError> {
         match rows.labels.len() {
             few @ ..2 if test.is_none() => Err(AssembleError::Holdout(few)),
-            _ => Summary::new(rows, outline),
+            _ => Summary::new(rows, outline, &self.columns.hints.trusted),
         }
         .map_err(|source| self.unfit(source))
     }
@@ -195,6 +215,10 @@ impl DataSource {
 
     fn name(&self) -> String {
         Path::new(&self.data).file_name().unwrap_or_default().to_string_lossy().into_owned()
+    }
+
+    pub(super) fn refusal(&self, problem: String) -> DataError {
+        FileError::Parse { path: self.data.clone().into(), problem }.into()
     }
 
     fn unfit(&self, source: AssembleError) -> DataError {
@@ -242,7 +266,11 @@ impl DataSource {
         })
     }
 
-    fn tables(&self, model: Option<ModelInput<'_>>, look: Look<'_>) -> Result<Tables, DataError> {
+    pub(super) fn tables(
+        &self,
+        model: Option<ModelInput<'_>>,
+        look: Look<'_>,
+    ) -> Result<Tables, DataError> {
         let path = Path::new(&self.data);
         if self.data == DIGITS {
             let problem = match self.content.is_text() {
@@ -336,6 +364,10 @@ impl DataSource {
         file: &DataFile,
         model: Option<ModelInput<'_>>,
     ) -> Result<Raw, DataError> {
+        if extract::is_extract(file) {
+            let raw = extract::read(file, self.content, model);
+            return raw.map_err(|problem| FileError::Parse { path: path.into(), problem }.into());
+        }
         let columns = Columns {
             has_targets: self.content == Content::Targets,
             is_literal: model.map_or(self.columns.is_literal, |model| !model.head.is_mended),
@@ -370,6 +402,7 @@ impl DataSource {
         };
         let mended = raw.and_then(|mut raw| {
             raw.head.is_mended = !columns.is_literal;
+            raw.notes.extend(renaming::rename(&mut raw.labels, &columns.renamed_labels)?);
             // Each row gets a prediction, whatever its label is.
             let predicts = model.is_some_and(|model| model.purpose == Purpose::Prediction);
             if columns.is_literal || columns.has_targets || predicts {

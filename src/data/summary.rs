@@ -1,4 +1,5 @@
 //! What a founder tells the run's creator about its own rows. Nothing else of them leaves its machine before training.
+//! [`withheld`] says what stays out of it.
 
 use std::collections::BTreeMap;
 use std::mem::discriminant;
@@ -7,17 +8,18 @@ use ndarray::{Array2, ArrayView1};
 use serde::{Deserialize, Serialize};
 
 use super::assembly::{are_targets, different, targets};
-use super::cells::{other_unit, plain_name, position};
+use super::cells::{is_among, is_same_unit, plain_name, position};
 use super::kind::{Kind, WORDS_MAX};
 use super::schema::Outline;
 use super::source::Content;
+use super::withheld::{self, ROWS_MIN, Withheld};
 use super::{AssembleError, CLASSES_MAX, ROWS_MAX, Raw, Scaling, Values, excerpt, listed};
 
 /// Maximum length of a summary's JSON, in bytes.
 pub const SUMMARY_LEN_MAX: usize = 1 << 20;
 
 /// The summary of a founder's rows.
-#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Summary {
     /// The number of rows.
@@ -28,6 +30,12 @@ pub struct Summary {
     pub target: Option<Moments>,
     /// One entry for each column of the run. Images have one for all pixels, and texts none.
     pub columns: Vec<ColumnSummary>,
+    /// The columns that the founder's user calls right as they are.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub trusted: Vec<String>,
+    /// What was kept out of it. Only the founder's own machine knows that.
+    #[serde(skip)]
+    pub withheld: Withheld,
 }
 
 /// The summary of a column.
@@ -77,12 +85,19 @@ pub struct Moments {
     pub mean: f64,
     /// Their standard deviation.
     pub deviation: f64,
+    /// Whether a few numbers make most of the deviation. It then says nothing about their unit.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub has_outliers: bool,
 }
 
 impl Moments {
+    pub(super) fn new(count: u64, mean: f64, deviation: f64) -> Moments {
+        Moments { count, mean, deviation, has_outliers: false }
+    }
+
     pub(super) fn of(numbers: impl Iterator<Item = f64> + Clone) -> Moments {
         let known = numbers.filter(|number| !number.is_nan());
-        Moments::pooled(known.map(|mean| Moments { count: 1, mean, deviation: 0.0 }))
+        Moments::pooled(known.map(|mean| Moments::new(1, mean, 0.0)))
     }
 
     /// Those of all numbers of some parts.
@@ -97,12 +112,12 @@ impl Moments {
         let mean = first.mean + mean_of(&|part| part.mean - first.mean);
         let deviation = mean_of(&|part| part.deviation.powi(2) + (part.mean - mean).powi(2)).sqrt();
         if !(deviation > 0.0 && deviation.is_finite()) {
-            return Moments { count, mean: first.mean, deviation: 0.0 };
+            return Moments::new(count, first.mean, 0.0);
         }
         let digits = (mean.abs() / deviation).log10().ceil().clamp(0.0, 14.0) as usize;
         let rounded =
             |value: f64, digits: usize| format!("{value:.digits$e}").parse().unwrap_or(value);
-        Moments { count, mean: rounded(mean, digits + 2), deviation: rounded(deviation, 2) }
+        Moments::new(count, rounded(mean, digits + 2), rounded(deviation, 2))
     }
 
     fn is_valid(&self, rows: u64) -> bool {
@@ -113,12 +128,18 @@ impl Moments {
 }
 
 impl Summary {
-    /// The summary of rows that were read for a run with this outline.
-    pub(super) fn new(raw: &Raw, outline: &Outline) -> Result<Summary, AssembleError> {
+    /// The summary of rows that were read for a run with this outline. The user calls the
+    /// `trusted` columns right as they are.
+    pub(super) fn new(
+        raw: &Raw,
+        outline: &Outline,
+        trusted: &[String],
+    ) -> Result<Summary, AssembleError> {
         let (mut classes, mut target) = (BTreeMap::new(), None);
         match outline.content {
             Content::Targets => {
-                target = Some(Moments::of(targets(&raw.labels, "training")?.into_iter()))
+                let moments = withheld::moments(targets(&raw.labels, "training")?.into_iter());
+                target = Some(if moments.count < ROWS_MIN { Moments::default() } else { moments });
             }
             // Such labels would be rows themselves, and must not leave the machine.
             _ if are_targets(&raw.labels) => return Err(AssembleError::Numbers),
@@ -130,28 +151,43 @@ impl Summary {
         if classes.len() > CLASSES_MAX {
             return Err(AssembleError::ManyClasses(classes.len()));
         }
-        let columns = match &raw.values {
+        let mut columns = match &raw.values {
             Values::Texts(_) => Vec::new(),
             Values::Bytes(bytes) => columns(bytes, &raw.head.kinds, outline)?,
             Values::Numbers(numbers) => columns(numbers, &raw.head.kinds, outline)?,
         };
-        Ok(Summary { rows: raw.labels.len() as u64, classes, target, columns })
+        let withheld = withheld::withhold(&mut columns, raw, trusted);
+        let rows = raw.labels.len() as u64;
+        Ok(Summary { rows, classes, target, columns, trusted: trusted.to_vec(), withheld })
     }
 
     /// This summary of a file that was read by its `own` outline, for a run with another one. Columns are matched by their names.
-    /// Those that the file lacks, or has of another kind, are empty. Also returns warnings about units.
+    /// Those that the file lacks, or has of another kind, are empty.
     ///
     /// # Errors
-    /// The file lacks most columns, or its summary has another column as the labels.
-    pub fn aligned(
-        mut self,
-        own: &Outline,
-        run: &Outline,
-    ) -> Result<(Summary, Vec<String>), String> {
-        let (names, mut lacking, mut warnings) =
-            (own.head.names.iter().collect(), Vec::new(), Vec::new());
+    /// The file lacks most columns or states another unit, or its summary has another column as the labels.
+    pub fn aligned(mut self, own: &Outline, run: &Outline) -> Result<Summary, String> {
+        let names = own.head.names.iter().collect();
+        let mut lacking = Vec::new();
         if run.head.names.is_empty() {
-            return Ok((self, warnings));
+            return Ok(self);
+        }
+        let features = run
+            .head
+            .names
+            .iter()
+            .filter_map(|name| Some((name, &own.head.names[position(name, &names)?])));
+        for (name, theirs) in features.chain(run.head.label.iter().zip(&own.head.label)) {
+            if let Some((unit, run_unit)) = own.head.unit(theirs).zip(run.head.unit(name))
+                && !is_same_unit(unit, run_unit)
+                && !is_among(theirs, &self.trusted)
+            {
+                let [theirs, unit, run_unit] = [theirs.as_str(), unit, run_unit].map(excerpt);
+                return Err(format!(
+                    "column {theirs} is in {unit}, but the run's is in {run_unit}; convert it and write the summary again, or \
+                     write it with --trust-columns {theirs:?} if both are the same"
+                ));
+            }
         }
         if let (Some(ours), Some(theirs)) = (&run.head.label, &own.head.label) {
             let is_feature = |label: &str, of: &Outline| {
@@ -165,14 +201,11 @@ impl Summary {
                     "its labels are those of column {theirs:?}, but the run's are in {ours:?}; write it again with --label-column"
                 ));
             }
-            warnings.extend(other_unit(theirs, own.head.unit(theirs), run.head.unit(ours)));
         }
         let column = |(index, name): (usize, &String)| {
             let kind = run.head.kinds.get(index).unwrap_or(&Kind::Number);
             let found = position(name, &names).and_then(|place| {
-                let (theirs, held) =
-                    (&own.head.names[place], own.head.kinds.get(place).unwrap_or(&Kind::Number));
-                warnings.extend(other_unit(theirs, own.head.unit(theirs), run.head.unit(name)));
+                let held = own.head.kinds.get(place).unwrap_or(&Kind::Number);
                 let fits = discriminant(held) == discriminant(kind)
                     || matches!(
                         (held, kind),
@@ -195,7 +228,7 @@ impl Summary {
                 "most columns of the run are missing in it: {}",
                 listed(lacking.into_iter())
             )),
-            false => Ok((self, warnings)),
+            false => Ok(self),
         }
     }
 
@@ -214,7 +247,7 @@ impl Summary {
     /// # Errors
     /// It is not, or is of other columns than the outline has.
     pub fn checked(self, outline: &Outline) -> Result<Summary, String> {
-        let Summary { rows, classes, target, columns } = &self;
+        let Summary { rows, classes, target, columns, .. } = &self;
         let are_counts = |counts: &BTreeMap<String, u64>, most: usize| {
             counts.len() <= most && counts.values().all(|count| (1..=*rows).contains(count))
         };
@@ -274,7 +307,7 @@ fn columns<T: Copy + Into<f64>>(
             numbers(column).fold(1.0, |most, value| value.abs().max(most)).log2().ceil().exp2(),
         )
     };
-    let moments = |column| ColumnSummary::Numbers(Moments::of(numbers(column)));
+    let moments = |column| ColumnSummary::Numbers(withheld::moments(numbers(column)));
     Ok(match outline.scaling {
         Scaling::Magnitude => values.columns().into_iter().map(bound).collect(),
         Scaling::Global => {

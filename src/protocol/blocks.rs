@@ -231,6 +231,7 @@ impl Protocol {
                 | Response::Private
                 | Response::Addresses(_)
                 | Response::Refused(_)
+                | Response::Mismatch(_)
                 | Response::Gathering { .. },
             )
             | None => {}

@@ -260,6 +260,9 @@ pub enum Misfit {
     /// Its weights, its program or its script are not the run's.
     #[display("its weights, program or script are not those of the run")]
     Model,
+    /// Its rows seem to be [written otherwise](crate::data::mismatch) than the founders'.
+    #[display("its file seems to have other units or class numbers than the founders'")]
+    Mismatch,
 }
 
 /// Why a run that is not open does not admit a node that has shown a ticket.
@@ -337,6 +340,8 @@ pub enum Response {
     },
     /// Certified heights in order, with their verdicts.
     JudgedHistory(Vec<StoredHeight>),
+    /// The asking founder's summary is refused, because of this [mismatch](crate::data::mismatch).
+    Mismatch(String),
 }
 
 impl Frame {

@@ -8,6 +8,9 @@ use std::ops::RangeInclusive;
 use serde::ser::SerializeMap;
 use serde::{Deserialize, Serialize, Serializer};
 
+/// No two cosines are further apart. With this [`Fit::trust_gap`], no member is left out for its trust.
+pub const TRUST_GAP_MAX: f64 = 2.0;
+
 /// Declares [`Fit`]. Each field has its default and its range.
 macro_rules! fit {
     ($($(#[$doc:meta])* $name:ident: $type:ty = $default:expr, $range:expr;)*) => {
@@ -112,7 +115,7 @@ fit! {
     /// A member is left out if its trust is lower than the median by this part of the median.
     trust_margin: f64 = 0.5, 0.0..=10.0;
     /// It must also be lower by this much. Honest members whose rows differ hardly agree, so their median trust is near zero.
-    trust_gap: f64 = 0.0, 0.0..=2.0;
+    trust_gap: f64 = 0.0, 0.0..=TRUST_GAP_MAX;
     /// And by this much, divided by the root of a fragment's parameters. The cosines of small fragments differ by chance.
     trust_noise: f64 = 0.0, 0.0..=1000.0;
     /// Only protocol 21: with 1, a member has a trust for each fragment. With 0, it has one for all.

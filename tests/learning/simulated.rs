@@ -1,5 +1,6 @@
 //! Plays the plan of `rumormill local` in the simulator.
 
+use rumormill::base::id::Origin;
 use rumormill::base::time::Time;
 use rumormill::model::objective::{Scratch, Split};
 use rumormill_node::LocalPlan;
@@ -21,6 +22,8 @@ pub(crate) struct Learned {
     pub(crate) has_earlier_best: bool,
     /// The nodes that audits have excluded.
     pub(crate) excluded: Vec<usize>,
+    /// The places in the roster of the members that were left out in a tenth of their rounds.
+    pub(crate) left_out: Vec<usize>,
 }
 
 /// Runs `local` with these flags, which may name files of `home`. The honest nodes must end with
@@ -41,7 +44,13 @@ pub(crate) fn simulate(home: &Home, flags: &str) -> Learned {
     let objective = plan.prepared.task.objective().unwrap();
     let quality = objective.quality(model, Split::Test, &mut Scratch::default());
     let state = network.protocol(0).state();
+    let is_left_out = |origin: &Origin| {
+        let attendance = state.attendance_of(*origin);
+        10 * attendance.flagged > attendance.judged
+    };
+    let left_out = state.roster().ids().map(|(origin, _)| origin).filter(is_left_out);
     Learned {
+        left_out: left_out.map(|origin| origin.index()).collect(),
         accuracy: quality.accuracy,
         loss: quality.loss,
         rollbacks: state.guard().map_or(0, |guard| guard.rollbacks()),

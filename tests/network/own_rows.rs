@@ -38,11 +38,11 @@ pub(crate) fn friends() -> Home {
     home
 }
 
-fn start(home: &Home, line: &str) -> Running {
+pub(super) fn start(home: &Home, line: &str) -> Running {
     Running::start(&mut home.command(&format!("{line} {FLAGS}")))
 }
 
-fn ticket_in(line: &str) -> String {
+pub(super) fn ticket_in(line: &str) -> String {
     line.split_whitespace().last().expect("a ticket").to_owned()
 }
 
@@ -160,22 +160,27 @@ fn a_member_is_warned_if_the_common_model_is_worse_than_its_own() {
 #[ignore = "processes: takes long"]
 fn four_founders_that_differ_are_told_what_the_defense_costs() {
     let home = friends();
+    std::fs::write(
+        home.path("large.csv"),
+        std::fs::read_to_string(home.path("all.csv")).unwrap().repeat(3),
+    )
+    .unwrap();
     let is_told = |more: &str| {
         let files = "--data all.csv --data all.csv --data all.csv --data";
         let line = format!("local --no-page --rounds 20 --shards own {files} {more}");
-        home.run(&line, 0).stderr.contains("differ much in size or classes")
+        home.run(&line, 0).stderr.contains("differ much in size")
     };
-    let cases = ["mine.csv", "all.csv", "mine.csv --method sparse --selection mean"];
+    let cases = ["large.csv", "all.csv", "large.csv --method sparse --selection mean"];
     assert_eq!(cases.map(is_told), [true, false, false]);
 }
 
 #[test]
 #[ignore = "longer: takes a few seconds"]
-fn both_founders_hear_of_other_units_before_they_train() {
+fn both_founders_hear_of_far_numbers_before_they_train() {
     let home = Home::new();
     diagonal(&home, "mine.csv", 0, |x, y, class| Some(format!("{x:.3},{y:.3},{class}")));
     diagonal(&home, "theirs.csv", 600, |x, y, class| {
-        Some(format!("{:.0},{y:.3},{class}", 100.0 * x))
+        Some(format!("{:.3},{y:.3},{class}", 100.0 + x))
     });
     let creator = start(&home, "share --shards own --data mine.csv --data-dir a");
     let friend = start(
@@ -276,14 +281,14 @@ fn no_word_of_an_ignored_column_leaves_the_machine() {
             let word = ["north", "south", "west"][(10.0 * y.abs()) as usize % 3];
             format!("secret-{owner}-{word},open-{owner}-{word},{x:.3},{class}")
         };
-        std::fs::write(home.path(name), table("customer,site,x,kind", &[0, 1], row)).unwrap();
+        std::fs::write(home.path(name), table("branch,site,x,kind", &[0, 1], row)).unwrap();
     }
     let creator = start(&home, "share --shards own --data mine.csv --data-dir a --rounds 40");
     let flags = FLAGS.replace("debug", "info,sent=trace");
     let join = format!("join {} --data theirs.csv {flags}", ticket_in(&creator.first_line()));
     let refused = home.run(&format!("{join} --data-dir c --ignore-columns kind"), 1).stderr;
     assert!(refused.contains("has the labels") && !refused.contains("middle"), "{refused}");
-    let log = home.run(&format!("{join} --data-dir b --ignore-columns customer"), 0).stderr;
+    let log = home.run(&format!("{join} --data-dir b --ignore-columns branch"), 0).stderr;
     let sent = |kind: &str, word: &str| {
         log.lines().any(|line| line.contains(&format!("sends a {kind}")) && line.contains(word))
     };

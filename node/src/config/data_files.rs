@@ -4,6 +4,7 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result, bail, ensure};
 use rumormill::base::codec;
+use rumormill::data::extract::Extracts;
 use rumormill::data::file::Look;
 use rumormill::data::source::DIGITS;
 
@@ -12,6 +13,10 @@ use crate::storage::file::write_atomically;
 
 /// Maximum length of all files together, in bytes. They are held in memory on their way.
 pub const DATA_LEN_MAX: usize = 512 << 20;
+
+/// The names under which a friend stores extracts.
+const TRAIN_EXTRACT: &str = "train-extract.json.gz";
+const TEST_EXTRACT: &str = "test-extract.json.gz";
 
 /// A file: its name without folders, and its bytes.
 type DataFile = (String, Vec<u8>);
@@ -58,30 +63,43 @@ fn data_files(folder: &Path, look: Look<'_>) -> Result<Vec<PathBuf>> {
     Ok(files)
 }
 
-/// Puts the data files of a node into one file. Returns `None` if the data are built in.
+/// Puts the data files of a node into one file, or their `extracts` if there are any. Returns `None` if the data are built in.
 ///
 /// # Errors
 /// A file cannot be read, or they are too long together.
-pub fn pack(inputs: &Inputs, look: Look<'_>) -> Result<Option<Vec<u8>>> {
+pub fn pack(
+    inputs: &Inputs,
+    extracts: Option<Extracts>,
+    look: Look<'_>,
+) -> Result<Option<Vec<u8>>> {
     if inputs.data == DIGITS {
         return Ok(None);
     }
     let data = Path::new(&inputs.data);
+    if let Some(Extracts { train, test }) = extracts {
+        check_size((train.len() + test.as_ref().map_or(0, Vec::len)) as u64)?;
+        tracing::info!("friends get only the columns of {} that are trained on", inputs.data);
+        let test = test.map(|bytes| (TEST_EXTRACT.into(), bytes));
+        return pack_files(inputs, false, vec![(TRAIN_EXTRACT.into(), train)], test).map(Some);
+    }
     let is_folder = data.is_dir();
     let files = if is_folder { data_files(data, look)? } else { vec![data.to_owned()] };
     let test = inputs.test.as_ref().map(PathBuf::from);
     let sizes = files.iter().chain(&test).filter_map(|path| path.metadata().ok());
-    let size: u64 = sizes.map(|file| file.len()).sum();
-    if size > DATA_LEN_MAX as u64 - (1 << 20) {
-        bail!(
-            "--with-data: the data files have {} MiB, but at most {} MiB are sent; pass them on in another way",
-            size >> 20,
-            (DATA_LEN_MAX >> 20) - 1
-        );
-    }
+    check_size(sizes.map(|file| file.len()).sum())?;
     let files = files.iter().map(|path| read(path)).collect::<Result<Vec<DataFile>>>()?;
     let test = test.map(|path| read(&path)).transpose()?;
     pack_files(inputs, is_folder, files, test).map(Some)
+}
+
+fn check_size(bytes: u64) -> Result<()> {
+    ensure!(
+        bytes <= DATA_LEN_MAX as u64 - (1 << 20),
+        "--with-data: the data have {} MiB, but at most {} MiB are sent; pass them on in another way",
+        bytes >> 20,
+        (DATA_LEN_MAX >> 20) - 1
+    );
+    Ok(())
 }
 
 /// Packs how the data files are read, for friends who have the files. Returns `None` if there is nothing to say.
@@ -185,7 +203,7 @@ mod tests {
         }
         let data = home.to_string_lossy().into_owned();
         let ours = Inputs { data, format: Some(DataFormat::Idx), ..Inputs::default() };
-        let bytes = pack(&ours, &look).unwrap().expect("own data");
+        let bytes = pack(&ours, None, &look).unwrap().expect("own data");
         let mut theirs = Inputs::default();
         let friend = folder.path().join("friend");
         unpack(&bytes, &friend, &mut theirs).unwrap();
@@ -200,7 +218,7 @@ mod tests {
             assert!(unpack(&codec::encode(&evil), &friend, &mut theirs).is_err(), "{name}");
         }
         assert!(unpack(b"garbage", &friend, &mut theirs).is_err());
-        assert_eq!(pack(&Inputs::default(), &look).unwrap(), None);
+        assert_eq!(pack(&Inputs::default(), None, &look).unwrap(), None);
     }
 
     #[test]

@@ -72,6 +72,8 @@ flags! {
         missing_values: Option<String>,
         #[arg(long, value_name = "WAY", help = Inputs::help("spellings"))]
         spellings: Option<Spellings>,
+        #[arg(long, value_name = "OLD=NEW", value_delimiter = ',', allow_hyphen_values = true, help = Inputs::help("rename_labels"))]
+        rename_labels: Vec<String>,
     }
 }
 

@@ -5,13 +5,17 @@ use std::path::Path;
 use anyhow::{Result, anyhow};
 use rumormill::base::id::Height;
 use rumormill::data::Dataset;
+use rumormill::data::mismatch::described;
 use rumormill::data::source::DataError;
 use rumormill::protocol::message::{Misfit, Part};
 
+use crate::config::busy::busy;
 use crate::config::data_files;
+use crate::config::look::look;
 use crate::config::run_file::RunFile;
 use crate::console::Usage;
 use crate::daemon::sync::download::path_of;
+use crate::prepare::own_rows::founder;
 use crate::prepare::prepared::Prepared;
 use crate::prepare::run_data::OtherData;
 use crate::storage::file::write_atomically;
@@ -105,6 +109,25 @@ fn prepare_own_folder(file: &mut RunFile, directory: &Path) -> Result<Prepared> 
     crate::prepare::run_data::warn_of_one_table();
     *file = earlier;
     Ok(prepared)
+}
+
+/// Refuses own rows that are new to this directory, if they seem to have other codes or units than the founders'.
+pub(crate) fn check_own(file: &RunFile, prepared: &Prepared, directory: &Path) -> Result<()> {
+    let Some(schema) = &file.run.schema else { return Ok(()) };
+    let note = std::fs::read_to_string(directory.join(OWN_NOTE)).unwrap_or_default();
+    if note.ends_with(&hex::encode(prepared.dataset.hash())) {
+        return Ok(());
+    }
+    let source = file.node.inputs.source(&prepared.spec);
+    // These rows have been loaded. A summary has stricter rules, because it is made to be sent.
+    let Ok((summary, _)) = busy("comparing the data", || source.summarize(&schema.outline, &look))
+    else {
+        return Ok(());
+    };
+    match described(&schema.mismatches(&founder(source.data.as_ref(), summary))) {
+        Some(mismatch) => Err(Unfit { misfit: Misfit::Mismatch, error: anyhow!(mismatch) }.into()),
+        None => Ok(()),
+    }
 }
 
 /// Says whether a member's own rows have changed since its last start, and notes them.

@@ -8,7 +8,7 @@ use rumormill::model::cross_validation::WIDE;
 use rumormill::model::objective::ModelSpec;
 use rumormill::run::manifest::{Manifest, MethodKind};
 use rumormill::sparse::adamw::usual_rate;
-use rumormill::sparse::fit::Fit;
+use rumormill::sparse::fit::{Fit, TRUST_GAP_MAX};
 use rumormill::sparse::orthogonal::Orthogonalizer;
 use rumormill::sparse::settings::Sparse;
 use rumormill::subspace::learning_rate::{LocalStepsChoice, StepChoice};
@@ -185,6 +185,14 @@ pub(super) fn for_sites(manifest: &mut Manifest) {
         long_norm: 1e9,
         ..sparse.fit
     };
+}
+
+/// Keeps sites with other classes in a run. Their records oppose the others' as a liar's do, so trust
+/// would leave them out. All records are still clipped.
+pub(super) fn for_other_classes(manifest: &mut Manifest) {
+    if let Some(sparse) = &mut manifest.sparse {
+        sparse.fit.trust_gap = TRUST_GAP_MAX;
+    }
 }
 
 /// The default method of a model. Files of the members' own differ, and the sparse method copes better with that.

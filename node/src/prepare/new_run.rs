@@ -135,6 +135,7 @@ impl RunDescription {
         let choice = choice.within(method.unwrap_or_default())?;
         let settled = self.settled()?;
         let founders_balance = settled.as_ref().map(|settled| settled.balance.clone());
+        let has_other_classes = settled.as_ref().is_some_and(|settled| settled.has_other_classes);
         let mut schema = settled.map(|settled| settled.schema);
         let is_for_sites = self.is_for_sites(method, schema.as_ref())?;
         if let Some(schema) = schema.as_mut().filter(|_| is_for_sites) {
@@ -158,7 +159,7 @@ impl RunDescription {
         let manifest = Manifest {
             schema,
             base_halvings,
-            ..self.manifest(method, founders, &loaded, &length)?
+            ..self.manifest(method, founders, &loaded, &length, has_other_classes)?
         };
         // A run that its user has cut short need not reach the trials. Nor need probes, which learn less than their backward passes.
         let uncut = RunDescription { rounds: None, seconds: None, ..self.clone() };
@@ -171,6 +172,9 @@ impl RunDescription {
                 self.with_sparse(run.manifest, &run.spec, &run.task, &run.dataset.train.features)?;
             if is_for_sites {
                 method::for_sites(&mut run.manifest);
+            }
+            if has_other_classes {
+                method::for_other_classes(&mut run.manifest);
             }
             run.manifest.check()?;
             run.check_sparse(nodes)?;
@@ -336,6 +340,7 @@ impl RunDescription {
         founders: Founders,
         loaded: &Loaded,
         length: &Length,
+        has_other_classes: bool,
     ) -> Result<Manifest> {
         let Loaded { dataset, data_hash, spec, task: task @ TrainingTask { base, .. } } = loaded;
         let template = Manifest::template();
@@ -346,8 +351,10 @@ impl RunDescription {
         };
         let public = self.shards == Shards::Public;
         let members = founders.count();
-        // With fewer members, no faulty one can be told from the others.
-        let is_robust = self.is_spsa() || self.is_defended || (!public && members >= 4);
+        // With fewer members, no faulty one can be told from the others. Nor can it be told from an
+        // honest one with other classes.
+        let is_robust =
+            !has_other_classes && (self.is_spsa() || self.is_defended || (!public && members >= 4));
         let selection =
             self.selection.or(self.robust_rule().filter(|_| is_robust)).unwrap_or(Rule::Mean);
         let slots_per_round = slots_per_round(self.slots_per_round, base.layout().dim())?;

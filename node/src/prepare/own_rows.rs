@@ -1,15 +1,18 @@
 //! Runs in which each member has a file of its own: the founders' summaries, and what joining has brought.
 
+use std::collections::BTreeSet;
 use std::path::Path;
 use std::sync::Arc;
 
-use anyhow::{Context, Result, anyhow};
+use anyhow::{Context, Result, anyhow, bail, ensure};
 use rumormill::data::balance::Balance;
-use rumormill::data::founders::{Founder, are_uneven, differences};
+use rumormill::data::founders::{Founder, are_uneven, differences, have_other_classes};
+use rumormill::data::mismatch::{described, mismatches};
 use rumormill::data::schema::{Outline, Schema};
 use rumormill::data::shard::Shards;
 use rumormill::data::source::DataSource;
 use rumormill::data::summary::Summary;
+use rumormill::data::withheld::ROWS_MIN;
 use rumormill::data::{Dataset, listed};
 use rumormill::model::cross_validation::train_alone;
 use rumormill::model::objective::Evaluation;
@@ -31,6 +34,8 @@ pub(super) struct Settled {
     pub(super) schema: Schema,
     /// How members draw their rows, if the run is one of SPSA.
     pub(super) balance: Balance,
+    /// Whether some founder has other classes than most, and the user has left the defense to the run.
+    pub(super) has_other_classes: bool,
 }
 
 /// What `rumormill look --summary` prints, and `rumormill init --summary` reads.
@@ -54,9 +59,7 @@ impl FoundersRows {
         let text = rumormill::data::decode(&std::fs::read(path)?).map_err(anyhow::Error::msg)?;
         let SummaryFile { outline, summary } = serde_json::from_str(&text)
             .context("this is no output of `rumormill look FILE --summary`")?;
-        let (summary, warnings) =
-            summary.aligned(&outline, &self.outline).map_err(anyhow::Error::msg)?;
-        warnings.iter().for_each(|warning| say!("{}: {warning}", path.display()));
+        let summary = summary.aligned(&outline, &self.outline).map_err(anyhow::Error::msg)?;
         let remedy = "write it with the run's --task and --label-column";
         let summary =
             summary.checked(&self.outline).map_err(|problem| anyhow!("{problem}; {remedy}"))?;
@@ -65,9 +68,22 @@ impl FoundersRows {
     }
 
     /// Settles the schema and the balance of SPSA's draws, and warns of what differs between the founders.
+    ///
+    /// # Errors
+    /// The founders write the same thing differently, or have too few rows.
     fn settle(self) -> Result<Settled> {
+        for founder in &self.founders {
+            if let Some(mismatch) = described(&mismatches(&self.outline, founder, &self.founders)) {
+                bail!(mismatch);
+            }
+        }
         let summaries = Vec::from_iter(self.founders.iter().map(|founder| founder.summary.clone()));
         let schema = Schema::settle(self.outline, &summaries).context("the rows of all members")?;
+        ensure!(
+            schema.has_scales(),
+            "the members have too few rows: a member shares the mean of a column only if it has {ROWS_MIN} values, and no \
+             column with such a mean varies; one member needs more rows"
+        );
         let mut shown = differences(&schema.outline, &self.founders);
         let more =
             listed(shown.split_off(SHOWN.min(shown.len())).into_iter().map(|found| found.column));
@@ -76,12 +92,30 @@ impl FoundersRows {
             say!("warning: the members' files also differ in {more}");
         }
         let doubtful = shown.into_iter().map(|found| found.column).collect();
-        Ok(Settled { balance: schema.balance(&summaries), schema: Schema { doubtful, ..schema } })
+        // Each member is compared with the schema at its start, which no founder may fail.
+        let mut trusted = BTreeSet::new();
+        for founder in &self.founders {
+            let summary = Summary { trusted: Vec::new(), ..founder.summary.clone() };
+            let found = schema.mismatches(&Founder { summary, name: String::new() });
+            trusted.extend(found.into_iter().map(|found| found.column));
+        }
+        Ok(Settled {
+            balance: schema.balance(&summaries),
+            has_other_classes: have_other_classes(&self.founders),
+            schema: Schema { doubtful, trusted: trusted.into_iter().collect(), ..schema },
+        })
+    }
+}
+
+/// Tells the user what a summary has left on this machine.
+pub(crate) fn tell_withheld(summary: &Summary) {
+    for note in &summary.withheld.notes {
+        say!("{note}");
     }
 }
 
 /// A founder that people know by this file.
-fn founder(file: &Path, summary: Summary) -> Founder {
+pub(crate) fn founder(file: &Path, summary: Summary) -> Founder {
     Founder { name: file.file_name().unwrap_or_default().to_string_lossy().into_owned(), summary }
 }
 
@@ -104,17 +138,32 @@ impl RunDescription {
             return Ok(None);
         }
         let rows = self.founders_rows.clone().map_or_else(|| self.own_rows(), Ok)?;
+        // Only the summaries of this machine's files have such notes.
+        for Founder { name, summary } in &rows.founders {
+            for note in &summary.withheld.notes {
+                say!("{name}: {note}");
+            }
+        }
         if rows.founders.len() >= COMPARED_MIN
             && self.selection.is_none()
             && are_uneven(&rows.founders)
         {
             say!(
-                "warning: the members differ much in size or classes. To withstand a liar, no member counts much more than the median one, \
+                "warning: the members differ much in size. To withstand a liar, no member counts much more than the median one, \
                  so the model can end several points below one of all rows together. If all trust each other, make the run with \
                  --method sparse --selection mean"
             );
         }
-        rows.settle().map(Some)
+        let members = rows.founders.len();
+        let mut settled = rows.settle()?;
+        settled.has_other_classes &= self.selection.is_none();
+        if settled.has_other_classes && members >= COMPARED_MIN {
+            say!(
+                "some members have other classes than most, and the defense would take them for liars. So this run only clips \
+                 updates, and leaves out no member for disagreeing"
+            );
+        }
+        Ok(Some(settled))
     }
 }
 

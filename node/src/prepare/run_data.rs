@@ -5,6 +5,7 @@ use std::path::Path;
 use anyhow::{Context, Result, ensure};
 use rumormill::data::Dataset;
 use rumormill::data::cells::{Hints, canonical};
+use rumormill::data::extract::Extracts;
 use rumormill::data::file::Found;
 use rumormill::data::kind::DecimalMark;
 use rumormill::data::source::{DataFormat, DataSource};
@@ -78,6 +79,12 @@ impl RunFile {
             other.class_names = own.class_names;
         }
         Ok(other)
+    }
+
+    /// What stands for the run's files if they have more than is trained on. Otherwise `None`.
+    pub(crate) fn extracts(&self) -> Result<Option<Extracts>> {
+        let (_, Reading { source, look }) = self.read_data()?;
+        Ok(busy("packing the data", || source.extracts(&look))?)
     }
 
     /// Loads the dataset whose hash the manifest has. Also returns the reading that gives it.

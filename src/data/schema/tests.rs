@@ -41,7 +41,7 @@ fn settled(creator: &str, friends: &[&str]) -> Schema {
 
 fn creator() -> String {
     table("size,city,kind", |row| {
-        format!("{row},{},{}", ["Oslo", "Rome"][row % 2], ["a", "b"][row / 30])
+        format!("{row}.5,{},{}", ["Oslo", "Rome"][row % 2], ["a", "b"][row / 30])
     })
 }
 
@@ -53,7 +53,7 @@ fn founders_with_other_columns_words_and_classes_get_the_same_features() {
     let schema = settled(&creator(), &[&friend]);
     assert_eq!(schema.outline.head.features(), ["size", "city=Bern", "city=Oslo", "city=Rome"]);
     assert_eq!(schema.classes, [("a".into(), 30), ("b".into(), 60), ("c".into(), 30)]);
-    assert_eq!(schema.scales[..2], [(59.75, 34.8), (0.25, 0.433)]);
+    assert_eq!(schema.scales[..2], [(60.0, 34.6), (0.25, 0.433)]);
     let [ours, theirs] =
         [creator(), friend].map(|text| source().load_own(&schema, &look(&text)).unwrap());
     assert_eq!((&ours.columns, &ours.class_names), (&theirs.columns, &theirs.class_names));
@@ -140,8 +140,7 @@ fn logits_are_adjusted_fully_if_a_founder_has_all_classes() {
 
 #[test]
 fn members_take_steps_by_their_rows_and_a_boast_is_bounded() {
-    let summary =
-        |rows| Summary { rows, classes: BTreeMap::new(), target: None, columns: Vec::new() };
+    let summary = |rows| Summary { rows, ..Summary::default() };
     assert_eq!(full_rows(&[100, 250, 500].map(summary)), 400);
     assert_eq!(full_rows(&[100, 250, 1 << 30].map(summary)), 800);
     let schema = settled(&creator(), &[&creator()]);
@@ -210,20 +209,16 @@ fn answers_in_another_code_are_the_same_classes() {
 }
 
 #[test]
-fn labels_that_may_differ_stay_apart_and_are_named() {
-    for (ours, theirs, classes, is_named) in [
-        (&["0", "1"][..], &["1", "2"][..], 3, true),
-        (&["0", "1"], &["-1", "+1"], 3, true),
-        (&["t", "y", "n"], &["y", "n"], 3, false),
-        (&["Aa", "bb"], &["aa", "bb"], 3, true),
-        (&["Apple", "pear"], &["apple"], 2, false),
+fn labels_that_may_differ_stay_apart() {
+    for (ours, theirs, classes) in [
+        (&["0", "1"][..], &["1", "2"][..], 3),
+        (&["0", "1"], &["-1", "+1"], 3),
+        (&["t", "y", "n"], &["y", "n"], 3),
+        (&["Aa", "bb"], &["aa", "bb"], 3),
+        (&["Apple", "pear"], &["apple"], 2),
     ] {
-        let (schema, told) = compared([&with_labels(ours), &with_labels(theirs)], Content::Classes);
-        assert_eq!(
-            (schema.classes.len(), told.contains("classes differ")),
-            (classes, is_named),
-            "{theirs:?}: {told}"
-        );
+        let (schema, _) = compared([&with_labels(ours), &with_labels(theirs)], Content::Classes);
+        assert_eq!(schema.classes.len(), classes, "{theirs:?}");
     }
 }
 
@@ -299,12 +294,12 @@ fn the_first_file_does_not_decide_what_a_column_holds() {
 #[test]
 fn a_column_of_another_kind_is_empty_at_that_member() {
     let ids = |prefix: &str| {
-        table("id,size,kind", |row| format!("{prefix}{},{},{}", 3 * row, row % 7, row % 2))
+        table("code,size,kind", |row| format!("{prefix}{},{},{}", 3 * row, row % 7, row % 2))
     };
     let notes =
         source().load_own(&settled(&ids(""), &[&ids("P-0")]), &look(&ids("P-0"))).unwrap().notes;
     assert!(
-        notes.iter().any(|note| note.contains("(id) has no numbers here, but the run has")),
+        notes.iter().any(|note| note.contains("(code) has no numbers here, but the run has")),
         "{notes:?}"
     );
 }
@@ -324,4 +319,67 @@ fn a_summary_with_other_labels_is_refused() {
     let theirs = table("kind,size,city", |row| format!("a,{row},{}", ["Oslo", "Rome"][row % 2]));
     let (own, summary) = source().outline(&look(&theirs)).unwrap();
     assert!(summary.aligned(&own, &run).unwrap_err().contains("--label-column"));
+}
+
+#[test]
+fn a_summary_with_another_unit_is_refused() {
+    let outlined = |name: &str| {
+        let file = table(&format!("{name},kind"), |row| format!("{},{}", row * 7 % 31, row % 2));
+        source().outline(&look(&file)).unwrap()
+    };
+    let (run, _) = outlined("load (kg)");
+    let (own, summary) = outlined("load (lb)");
+    assert!(summary.aligned(&own, &run).unwrap_err().contains("is in lb, but the run's is in kg"));
+}
+
+#[test]
+fn rare_words_share_a_feature_unless_another_founder_has_more_of_them() {
+    let file = |cities: [(&str, usize); 2]| {
+        table("size,city,kind", move |row| {
+            let [(first, rows), (second, more)] = cities;
+            let city = if row < rows {
+                first
+            } else if row < rows + more {
+                second
+            } else {
+                "Oslo"
+            };
+            format!("{},{city},{}", row * 7 % 31, row % 2)
+        })
+    };
+    let ours = file([("Bern", 9), ("Graz", 2)]);
+    let schema = settled(&ours, &[&file([("Bern", 10), ("Linz", 9)])]);
+    assert_eq!(schema.outline.head.features(), ["size", "city=<other>", "city=Bern", "city=Oslo"]);
+    let own = source().load_own(&schema, &look(&ours)).unwrap();
+    let rows_with = |feature: usize| {
+        let count = |table: &crate::Table| {
+            let crate::Features::F32(values) = &table.features else { panic!("numbers") };
+            values.column(feature).iter().filter(|value| **value > 0.0).count()
+        };
+        count(&own.train) + count(&own.test)
+    };
+    assert_eq!([1, 2, 3].map(rows_with), [2, 9, 49]);
+    assert!(!own.notes.iter().any(|note| note.starts_with("warning")), "{:?}", own.notes);
+}
+
+#[test]
+fn a_founder_with_nine_rows_shares_no_mean() {
+    let regression = DataSource { content: Content::Targets, ..source() };
+    for (rows, count) in [(9, 0), (10, 10)] {
+        let cells: String = (0..rows).map(|row| format!("{row}.5,{}.5\n", row * row)).collect();
+        let (_, summary) = regression.outline(&look(&format!("x,y\n{cells}"))).unwrap();
+        assert_eq!([summary.columns[0].values(), summary.target.unwrap().count], [count; 2]);
+    }
+}
+
+#[test]
+fn identifiers_stay_at_home_without_a_line_of_names_and_as_labels() {
+    let row = |row: usize| format!("P{:02},{},{}\n", row / 12, row * 7 % 31, row % 2);
+    let headless: String = (0..240).map(row).collect();
+    let schema = settled(&headless, &[&headless]);
+    assert_eq!(schema.outline.head.kinds, [Kind::Text, Kind::Number]);
+    assert_eq!(source().load_own(&schema, &look(&headless)).unwrap().features, 1);
+    let last = table("size,patient", |row| format!("{},P{}", row * 7 % 31, row / 3));
+    let error = source().outline(&look(&last)).unwrap_err().to_string();
+    assert!(error.contains("seems to hold identifiers"), "{error}");
 }

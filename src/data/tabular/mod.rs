@@ -433,6 +433,14 @@ impl<'a> TableReader<'a> {
                 }
             }
         }
+        // Rare words are expected in a column that has a feature for them, unless no other one occurs.
+        for (found, index) in columns.iter().zip(&self.choice.features) {
+            let known = found.as_ref().and_then(|found| found.kind.words_beside_other());
+            let has_known = unknown.get(index).is_none_or(|(rows, _)| *rows < labels.len());
+            if known.is_some_and(|known| known < 2 || has_known) {
+                unknown.remove(index);
+            }
+        }
         for (index, (rows, cell)) in unknown {
             let is_most = rows >= NEW_WORDS_ROWS_MIN && 2 * rows > labels.len();
             if is_most && !self.trains() && self.is_compared(index) {

@@ -188,7 +188,7 @@ pub(super) const USUAL_FLAGS: &[(&str, &str)] = &[
 pub(super) const FLAG_GROUPS: [(&str, &str); 11] = [
     (
         "Data",
-        "data test shards format sheet label-column text-column ignore-columns trust-columns header missing missing-values spellings decimal program program-timeout",
+        "data test shards format sheet label-column text-column ignore-columns trust-columns header missing missing-values spellings rename-labels decimal program program-timeout",
     ),
     (
         "Training",

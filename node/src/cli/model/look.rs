@@ -15,7 +15,7 @@ use crate::config::inputs::Inputs;
 use crate::config::look::look;
 use crate::config::settings::Given;
 use crate::description::TaskName;
-use crate::prepare::own_rows::SummaryFile;
+use crate::prepare::own_rows::{SummaryFile, tell_withheld};
 
 /// Show how a data file is read: its columns, what they hold, and the labels. The flags are those of training
 #[derive(Clone, Debug, clap::Args)]
@@ -90,6 +90,7 @@ pub(crate) fn run(args: &LookArgs) -> Result<u8> {
 
 fn summarize(source: &DataSource) -> Result<u8> {
     let (outline, summary) = source.outline(&look)?;
+    tell_withheld(&summary);
     crate::terminal::print(
         &(serde_json::to_string_pretty(&SummaryFile { outline, summary })? + "\n"),
     )?;

@@ -9,7 +9,7 @@ use rumormill::base::id::Height;
 use rumormill::data::schema::Outline;
 use rumormill::data::source::{DIGITS, DataSource};
 use rumormill::data::summary::SUMMARY_LEN_MAX;
-use rumormill::data::{excerpt, listed};
+use rumormill::data::{excerpt, listed, printable};
 use rumormill::model::objective::ModelSpec;
 use rumormill::protocol::message::{Misfit, Part, Request, Response};
 use rumormill::run::manifest::Manifest;
@@ -34,6 +34,7 @@ use crate::member::next_run::write_own_base;
 use crate::member::plan::Launch;
 use crate::member::rows::{COPY, Unfit, unfit};
 use crate::member::visit::Visit;
+use crate::prepare::own_rows::tell_withheld;
 use crate::prepare::script::own_base;
 use crate::script::Session;
 use crate::storage::checkpoint::write_base;
@@ -215,6 +216,13 @@ async fn manifest(
                 }
             }
             Response::Gathering { .. } => {}
+            Response::Mismatch(mismatch) => {
+                bail!(
+                    "{} does not fit the run: {}",
+                    inputs.data,
+                    printable(&mismatch.replace('\n', " "))
+                )
+            }
             _ => ensure!(told.is_some(), "the node that invites does not tell its run"),
         }
         tokio::time::sleep(PAUSE).await;
@@ -243,6 +251,7 @@ fn summarize(outline: &str, inputs: &Inputs) -> Result<String> {
     let read = busy("reading the data", || source.summarize(&outline, &look));
     let (summary, notes) = read.map_err(|error| unfit(error.into(), true))?;
     notes.iter().filter(|note| note.starts_with("warning")).for_each(|note| say!("{note}"));
+    tell_withheld(&summary);
     let json = serde_json::to_string(&summary)?;
     ensure!(
         json.len() <= SUMMARY_LEN_MAX,

@@ -10,6 +10,7 @@ use anyhow::{Result, bail};
 use libp2p::PeerId;
 use rumormill::base::id::NodeId;
 use rumormill::data::founders::Founder;
+use rumormill::data::mismatch::{described, mismatches};
 use rumormill::data::summary::Summary;
 use rumormill::protocol::message::{Request, Response};
 use rumormill::run::manifest::Manifest;
@@ -51,6 +52,18 @@ impl Gathering {
         (self.members - 1).saturating_sub(self.friends.values().flatten().count() as u16)
     }
 
+    /// What a friend seems to write otherwise than the founders that are there.
+    fn mismatch(&self, peer: PeerId, summary: &Summary) -> Option<String> {
+        let creators = self.rows.founders.iter().map(|creator| Founder {
+            name: "the run's creator".into(),
+            summary: creator.summary.clone(),
+        });
+        let friends = self.friends.iter().filter(|(other, _)| **other != peer);
+        let friends = friends.filter_map(|(_, summary)| summary.clone()).map(friend);
+        let others: Vec<Founder> = creators.chain(friends).collect();
+        described(&mismatches(&self.rows.outline, &friend(summary.clone()), &others))
+    }
+
     fn answer(&mut self, peer: PeerId, request: Request) -> Result<Response> {
         let Some(node) = node_of(peer) else { return Ok(Response::Private) };
         Ok(match request {
@@ -78,6 +91,10 @@ impl Gathering {
                 match Summary::decode(&json, &self.rows.outline) {
                     Ok(summary) => {
                         let rows = summary.rows;
+                        if let Some(mismatch) = self.mismatch(peer, &summary) {
+                            tell_refused(&mismatch);
+                            return Ok(Response::Mismatch(mismatch));
+                        }
                         self.friends.insert(peer, Some(summary));
                         tracing::info!(
                             "a friend with {rows} rows is there; members that are still missing: {}",
@@ -164,11 +181,11 @@ impl Gathering {
         }
         network.close(Duration::from_secs(1)).await;
         let summaries = self.friends.into_values().flatten();
-        let named = |summary: Summary| Founder {
-            name: format!("the friend with {} rows", summary.rows),
-            summary,
-        };
-        self.rows.founders.extend(summaries.map(named));
+        self.rows.founders.extend(summaries.map(friend));
         Ok((!is_stopped).then_some(self.rows))
     }
+}
+
+fn friend(summary: Summary) -> Founder {
+    Founder { name: format!("the friend with {} rows", summary.rows), summary }
 }

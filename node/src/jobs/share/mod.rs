@@ -155,11 +155,6 @@ fn creator(
         args.settings.inputs.put_into(inputs);
     }
     inputs.take_commands(&args.settings.inputs);
-    if args.with_data && !inputs.ignore_columns.is_empty() {
-        say!(
-            "warning: --with-data sends whole files, also the columns of --ignore-columns; to keep these columns private, remove them from the file"
-        );
-    }
     plan.shares_data = args.with_data;
     // Friends may come late, or may have been away at the end. But a command with a script ends as the script would.
     let stay = !args.no_stay && (args.options.stay || !run.has_scripts());

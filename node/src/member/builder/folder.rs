@@ -101,7 +101,10 @@ pub(super) fn keep_files(plan: &Launch, prepared: &Prepared) -> Result<()> {
     }
     // Only files that fit the run replace the last copy.
     let shared = match (shares_data, file.run.has_own_rows()) {
-        (true, _) => data_files::pack(&file.node.inputs, &look_for(&file.run))?,
+        (true, _) => {
+            let extracts = if prepared.spec.is_users() { None } else { file.extracts()? };
+            data_files::pack(&file.node.inputs, extracts, &look_for(&file.run))?
+        }
         (false, false) => data_files::pack_settings(&file.node.inputs)?,
         (false, true) => None,
     };

@@ -116,6 +116,7 @@ fn load_files(plan: &mut Launch, stays: bool) -> Result<Prepared> {
     let has_own_rows = file.run.has_own_rows();
     let mut prepared =
         rows::prepare(file, directory).map_err(|error| rows::unfit(error, has_own_rows))?;
+    rows::check_own(file, &prepared, directory)?;
     if only_serves {
         prepared.task.learner = LearnerKind::Script(Some(Arc::new(Session::absent()?)));
     }
