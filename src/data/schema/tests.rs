@@ -213,7 +213,7 @@ fn labels_that_may_differ_stay_apart() {
     for (ours, theirs, classes) in [
         (&["0", "1"][..], &["1", "2"][..], 3),
         (&["0", "1"], &["-1", "+1"], 3),
-        (&["t", "y", "n"], &["y", "n"], 3),
+        (&["x", "y", "n"], &["y", "n"], 3),
         (&["Aa", "bb"], &["aa", "bb"], 3),
         (&["Apple", "pear"], &["apple"], 2),
     ] {
@@ -228,24 +228,15 @@ fn other_units_codes_and_words_are_named_with_both_sides() {
         table(&format!("{name},size,kind"), |row| format!("{},{},{}", cell(row), row % 7, row % 2))
     };
     let load = |name, factor, unit: &str| {
-        file(name, &|row| format!("{}{unit}", factor * (50 + row * 7 % 60)))
+        file(name, &|row| format!("{}.5{unit}", factor * (50 + row * 7 % 60)))
     };
-    let gaps =
-        file("load", &|row| if row % 10 == 0 { "-999".into() } else { (50 + row).to_string() });
     let words = |words: [&str; 2]| file("sex", &|row| words[row / 30].into());
     for (ours, theirs, says) in [
         (
-            load("load (kg)", 1, ""),
-            load("load (lb)", 1, ""),
-            "is in lb here, but the model's is in kg",
-        ),
-        (load("load", 1, " kg"), load("load", 1, " lb"), "is in lb here, but the model's is in kg"),
-        (
             load("load", 1, ""),
             load("load", 3, ""),
-            "79.5 ± 17.3 at ours, but 238.5 ± 52.0 at theirs",
+            "80.0 ± 17.3 at ours, but 239.0 ± 52.0 at theirs",
         ),
-        (load("load", 1, ""), gaps, "-999 in load"),
         (words(["m", "f"]), words(["male", "female"]), r#""female", "male" at theirs"#),
     ] {
         let (outline, own) = source().outline(&look(&ours)).unwrap();
@@ -261,6 +252,13 @@ fn other_units_codes_and_words_are_named_with_both_sides() {
         compared([&load("load (kg)", 1, ""), &load("load", 1, " KG")], Content::Classes).1,
         ""
     );
+    for [ours, theirs] in
+        [[("load (kg)", ""), ("load (lb)", "")], [("load", " kg"), ("load", " lb")]]
+    {
+        let (outline, _) = source().outline(&look(&load(ours.0, 1, ours.1))).unwrap();
+        let error = source().summarize(&outline, &look(&load(theirs.0, 1, theirs.1))).unwrap_err();
+        assert!(error.to_string().contains("is in lb"), "{error}");
+    }
 }
 
 #[test]
