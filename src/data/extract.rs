@@ -1,8 +1,8 @@
 //! The *extract* of a table: its rows as they were read, and nothing else of its file.
 //!
 //! `--with-data` sends this instead of a file that has more: columns that are not trained on, other
-//! sheets, or metadata. An extract is gzipped JSON. It is not interpreted again, so it gives the same
-//! dataset as the file, whatever the file's format and the flags that read it.
+//! sheets, or metadata. An extract is gzipped JSON. It is not interpreted again, so it gives the
+//! same dataset as the file, whatever the file's format and the flags that read it.
 
 use std::io::{BufWriter, Write};
 use std::path::Path;

@@ -1,7 +1,7 @@
 //! Compares the founders' [summaries](super::summary) before a run is made with them.
 //!
-//! Codes and units that evidently differ [stop the run](super::mismatch). This module finds what may as well be a real
-//! difference between sites, which people are only shown.
+//! Codes and units that evidently differ [stop the run](super::mismatch). This module finds what
+//! may as well be a real difference between sites, which people are only shown.
 
 use std::collections::BTreeMap;
 
@@ -18,7 +18,8 @@ const APART: f64 = 2.5;
 /// They also differ if the deviation of one is this multiple of the other's, as with cents beside euros.
 const WIDER: f64 = 8.0;
 
-/// A founder is unlike another one if more than this part of its rows is of classes that the other lacks.
+/// A founder is unlike another one if more than this part of its rows is of classes that the other
+/// lacks.
 const EXTRA_MAX: f64 = 0.1;
 
 /// It is also unlike if it lacks the classes of more than this part of the other's rows.
@@ -65,7 +66,8 @@ pub fn differences(outline: &Outline, founders: &[Founder]) -> Vec<Difference> {
     found.map(|(column, text)| Difference { column, text }).collect()
 }
 
-/// Whether one founder has more than twice the rows of the median one. Clipping all to the median costs accuracy then.
+/// Whether one founder has more than twice the rows of the median one. Clipping all to the median
+/// costs accuracy then.
 pub fn are_uneven(founders: &[Founder]) -> bool {
     let mut rows = Vec::from_iter(founders.iter().map(|founder| founder.summary.rows));
     rows.sort_unstable();

@@ -1,7 +1,8 @@
-//! Finds members that write the same thing in other codes or units, by their [summaries](super::summary).
+//! Finds members that write the same thing in other codes or units, by their
+//! [summaries](super::summary).
 //!
-//! Training on both would give a wrong model. But a summary cannot prove that the sites do not really
-//! differ. So the run stops, and the user says which it is.
+//! Training on both would give a wrong model. But a summary cannot prove that the sites do not
+//! really differ. So the run stops, and the user says which it is.
 
 use std::collections::{BTreeMap, BTreeSet};
 

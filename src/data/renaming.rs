@@ -1,4 +1,5 @@
-//! `--rename-labels`: a member writes its classes as the other members do, without editing its file.
+//! `--rename-labels`: a member writes its classes as the other members do, without editing its
+//! file.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -8,7 +9,8 @@ use super::{excerpt, listed};
 /// Replaces labels by these `pairs`, each of the form `OLD=NEW`. Returns a note if any has changed.
 ///
 /// A file stays as it is if it already has the new names: it has a label that stands only on the
-/// right of the pairs, and none that stands only on the left. So one list serves all files of a run.
+/// right of the pairs, and none that stands only on the left. So one list serves all files of a
+/// run.
 pub(super) fn rename(labels: &mut [String], pairs: &[String]) -> Result<Option<String>, String> {
     let mut names = BTreeMap::new();
     for pair in pairs {

@@ -169,7 +169,8 @@ pub struct Schema {
     /// The names of some columns that may not mean the same at all [founders](super::founders).
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub doubtful: Vec<String>,
-    /// The columns in which the founders really differ. Later members are not [compared](super::mismatch) in these.
+    /// The columns in which the founders really differ. Later members are not
+    /// [compared](super::mismatch) in these.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub trusted: Vec<String>,
 }

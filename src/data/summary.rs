@@ -165,7 +165,8 @@ impl Summary {
     /// Those that the file lacks, or has of another kind, are empty.
     ///
     /// # Errors
-    /// The file lacks most columns or states another unit, or its summary has another column as the labels.
+    /// The file lacks most columns or states another unit, or its summary has another column as the
+    /// labels.
     pub fn aligned(mut self, own: &Outline, run: &Outline) -> Result<Summary, String> {
         let names = own.head.names.iter().collect();
         let mut lacking = Vec::new();

@@ -14,7 +14,8 @@ use super::{Raw, Values, excerpt, listed};
 /// The fewest rows to which a word, a mean or a variance must belong to leave its machine.
 pub const ROWS_MIN: u64 = 10;
 
-/// A column with at most this number of different words may hold categories, whatever they look like.
+/// A column with at most this number of different words may hold categories, whatever they look
+/// like.
 const CATEGORIES_MAX: usize = 12;
 
 /// A cell with this number of words is a sentence.

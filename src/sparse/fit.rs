@@ -8,7 +8,8 @@ use std::ops::RangeInclusive;
 use serde::ser::SerializeMap;
 use serde::{Deserialize, Serialize, Serializer};
 
-/// No two cosines are further apart. With this [`Fit::trust_gap`], no member is left out for its trust.
+/// No two cosines are further apart. With this [`Fit::trust_gap`], no member is left out for its
+/// trust.
 pub const TRUST_GAP_MAX: f64 = 2.0;
 
 /// Declares [`Fit`]. Each field has its default and its range.

@@ -11,8 +11,8 @@ use crate::support::{Ended, Home, clusters};
 const INCOME: &str = "73412";
 const CUSTOMER: usize = 8_642_000;
 
-/// A table whose private cells begin with `SECRET-{owner}`. Each patient has twelve visits, and each
-/// village has a single row.
+/// A table whose private cells begin with `SECRET-{owner}`. Each patient has twelve visits, and
+/// each village has a single row.
 fn visits(owner: &str, first: usize) -> String {
     let mut table = "patient,customer_no,who,x,income,town,notes,ill\n".to_owned();
     for (index, ([.., x], _)) in clusters(240, first).into_iter().enumerate() {

@@ -3,7 +3,8 @@
 use super::own_rows::{start, ticket_in};
 use crate::support::{Home, clusters, run_command};
 
-/// `base.csv` has kilograms and the labels 0 and 1. `ones.csv` has 1 and 2, and `pounds.csv` pounds.
+/// `base.csv` has kilograms and the labels 0 and 1. `ones.csv` has 1 and 2, and `pounds.csv`
+/// pounds.
 fn clinics() -> Home {
     let home = Home::empty();
     for (name, first, factor, lowest) in

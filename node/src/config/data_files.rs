@@ -63,7 +63,8 @@ fn data_files(folder: &Path, look: Look<'_>) -> Result<Vec<PathBuf>> {
     Ok(files)
 }
 
-/// Puts the data files of a node into one file, or their `extracts` if there are any. Returns `None` if the data are built in.
+/// Puts the data files of a node into one file, or their `extracts` if there are any. Returns
+/// `None` if the data are built in.
 ///
 /// # Errors
 /// A file cannot be read, or they are too long together.

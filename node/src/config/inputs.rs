@@ -132,7 +132,8 @@ settings! {
         /// class, also NA) (default: merge, but labels as short as `a` and `A` are refused)
         #[serde(with = "text", skip_serializing_if = "Option::is_none")]
         pub spellings: Option<Spellings>,
-        /// With --shards own: labels to read as others, such as 1=0,2=1. A file that has the new labels already stays as it is
+        /// With --shards own: labels to read as others, such as 1=0,2=1. A file that has the new
+        /// labels already stays as it is
         #[serde(skip_serializing_if = "Vec::is_empty")]
         pub rename_labels: Vec<String>,
     }

@@ -111,7 +111,8 @@ fn prepare_own_folder(file: &mut RunFile, directory: &Path) -> Result<Prepared> 
     Ok(prepared)
 }
 
-/// Refuses own rows that are new to this directory, if they seem to have other codes or units than the founders'.
+/// Refuses own rows that are new to this directory, if they seem to have other codes or units than
+/// the founders'.
 pub(crate) fn check_own(file: &RunFile, prepared: &Prepared, directory: &Path) -> Result<()> {
     let Some(schema) = &file.run.schema else { return Ok(()) };
     let note = std::fs::read_to_string(directory.join(OWN_NOTE)).unwrap_or_default();

@@ -187,8 +187,8 @@ pub(super) fn for_sites(manifest: &mut Manifest) {
     };
 }
 
-/// Keeps sites with other classes in a run. Their records oppose the others' as a liar's do, so trust
-/// would leave them out. All records are still clipped.
+/// Keeps sites with other classes in a run. Their records oppose the others' as a liar's do, so
+/// trust would leave them out. All records are still clipped.
 pub(super) fn for_other_classes(manifest: &mut Manifest) {
     if let Some(sparse) = &mut manifest.sparse {
         sparse.fit.trust_gap = TRUST_GAP_MAX;

@@ -34,7 +34,8 @@ pub(super) struct Settled {
     pub(super) schema: Schema,
     /// How members draw their rows, if the run is one of SPSA.
     pub(super) balance: Balance,
-    /// Whether some founder has other classes than most, and the user has left the defense to the run.
+    /// Whether some founder has other classes than most, and the user has left the defense to the
+    /// run.
     pub(super) has_other_classes: bool,
 }
 

@@ -433,7 +433,8 @@ impl<'a> TableReader<'a> {
                 }
             }
         }
-        // Rare words are expected in a column that has a feature for them, unless no other one occurs.
+        // Rare words are expected in a column that has a feature for them, unless no other one
+        // occurs.
         for (found, index) in columns.iter().zip(&self.choice.features) {
             let known = found.as_ref().and_then(|found| found.kind.words_beside_other());
             let has_known = unknown.get(index).is_none_or(|(rows, _)| *rows < labels.len());

@@ -20,7 +20,8 @@ pub struct Defense {
     /// Whether each member's influence is bounded even so, as with a black box.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_bounded: bool,
-    /// Whether updates are only clipped, because honest members with other classes would be left out.
+    /// Whether updates are only clipped, because honest members with other classes would be left
+    /// out.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub only_clips: bool,
 }

@@ -29,7 +29,8 @@ pub(crate) struct ShareArgs {
     /// Time after which nobody can join with this line, such as 30m, 12h or 7d [default: never]
     #[arg(long, value_name = "TIME", value_parser = lifetime)]
     pub expires: Option<Duration>,
-    /// Send the columns that are trained on to nodes that join. In an open run, every node that can connect can then download them
+    /// Send the columns that are trained on to nodes that join. In an open run, every node that can
+    /// connect can then download them
     #[arg(long, conflicts_with_all = ["program", "script"])]
     pub with_data: bool,
     /// Send friends the script's command and the files that git tracks here, so that they join with the ticket alone. Other files are
