@@ -184,8 +184,13 @@ impl RunDescription {
         let manifest = Manifest {
             schema,
             base_halvings,
-            ..RunDescription { audits, ..self.clone() }
-                .manifest(method, founders, &loaded, &length, has_other_classes)?
+            ..RunDescription { audits, ..self.clone() }.manifest(
+                method,
+                founders,
+                &loaded,
+                &length,
+                has_other_classes,
+            )?
         };
         // A run that its user has cut short need not reach the trials. Nor need probes, which learn less than their backward passes.
         let uncut = RunDescription { rounds: None, seconds: None, ..self.clone() };

@@ -12,7 +12,7 @@ use rumormill::base::id::NodeId;
 use rumormill::data::founders::Founder;
 use rumormill::data::mismatch::{described, mismatches};
 use rumormill::data::summary::Summary;
-use rumormill::protocol::message::{Request, Response};
+use rumormill::protocol::message::{Refusal, Request, Response};
 use rumormill::run::manifest::Manifest;
 use rumormill_supervisor::{Standing, Stop};
 use tokio::sync::{mpsc, watch};
@@ -42,7 +42,8 @@ pub(super) struct Gathering {
     pub(super) members: u16,
     /// The run's public key.
     pub(super) key: NodeId,
-    pub(super) needs_ticket: bool,
+    /// Whether the run will be by invitation. Its founders need a ticket anyway.
+    pub(super) is_private: bool,
     /// The connected friends that may take part, and their summaries.
     pub(super) friends: BTreeMap<PeerId, Option<Summary>>,
 }
@@ -70,7 +71,10 @@ impl Gathering {
             Request::Pass(pass) => {
                 match refusal(&pass, &Manifest::ticket_id_of(&self.key), &self.key, &node, 0) {
                     Some(refusal) => {
-                        tell_refused(refusal);
+                        // The nodes of other runs on this network show their tickets, too.
+                        if refusal != Refusal::Foreign {
+                            tell_refused(refusal);
+                        }
                         Response::Refused(refusal)
                     }
                     None => {
@@ -79,7 +83,7 @@ impl Gathering {
                     }
                 }
             }
-            _ if self.needs_ticket && !self.friends.contains_key(&peer) => Response::Private,
+            _ if !self.friends.contains_key(&peer) => Response::Private,
             Request::Manifest => {
                 let has_summary = matches!(self.friends.get(&peer), Some(Some(_)));
                 let outline = (!has_summary)
@@ -127,7 +131,7 @@ impl Gathering {
         let settings = options.settings(Participation::default());
         let config = NetworkConfig {
             request_len_max: REQUEST_LEN_MAX,
-            upnp: settings.maps_port(self.needs_ticket),
+            upnp: settings.maps_port(self.is_private),
             ..settings.network_config(None, &[], directory)?
         };
         let mut network = Network::new(Identity::load_or_create(directory)?.to_keypair(), config)?;

@@ -273,7 +273,7 @@ fn gather(
     remote: &Remote,
 ) -> Result<Option<FoundersRows>> {
     let rows = with_earlier_model(&init.run).own_rows()?;
-    let (run, needs_ticket) =
+    let (run, is_private) =
         (Manifest::ticket_id_of(&key.node_id()), init.admission != Some(Admission::Open));
     let directory = directory_or_default(args.options.data_dir.as_deref(), &run.short())?;
     ensure!(
@@ -292,10 +292,10 @@ fn gather(
         &Ruleset::PRESENT,
         keys,
         &directory,
-        exposure(needs_ticket, false),
+        exposure(is_private, false),
     )?
     .teller(args, &directory)?;
     let gathering =
-        Gathering { rows, members, key: key.node_id(), needs_ticket, friends: Default::default() };
+        Gathering { rows, members, key: key.node_id(), is_private, friends: Default::default() };
     runtime()?.block_on(gathering.wait(&directory, &args.options, teller, remote))
 }

@@ -35,7 +35,7 @@ pub(crate) struct PredictArgs {
     #[arg(long, value_name = "COLUMNS", value_delimiter = ',')]
     pub(super) ignore_columns: Vec<String>,
     #[command(flatten)]
-    hints: HintFlags,
+    pub(super) hints: HintFlags,
     /// Columns to copy into the result, such as an id, by name or by number from 1, separated by commas
     #[arg(long, value_name = "COLUMNS", value_delimiter = ',')]
     pub(super) keep: Vec<String>,
