@@ -224,7 +224,7 @@ mod tests {
             };
             format!("{},{},{y}\n", row * 7 % 31, row)
         };
-        table(format!("x,z,y\n{}", rows.map(row).collect::<String>()), content)
+        table(format!("x,t,y\n{}", rows.map(row).collect::<String>()), content)
     }
 
     fn objective(model: &str, dataset: &Arc<Dataset>) -> TableModel {
