@@ -40,6 +40,10 @@ const SITES_TRUST_GAP: f64 = 0.3;
 /// clipping would let the classes of small sites count as much as those of large ones.
 pub(super) const SITES_SMOOTHING: f64 = 0.2;
 
+/// The multiple of the median norm to which records are clipped if sites have other classes. A site
+/// that teaches a class alone sends the longest records. With 1.5, the model loses up to 3 points.
+const OTHER_CLASSES_CLIP: f64 = 4.0;
+
 impl RunDescription {
     /// The first given flag that the sparse method does not have.
     pub(super) fn subspace_flag(&self, choice: GradientChoice) -> Option<&'static str> {
@@ -192,6 +196,7 @@ pub(super) fn for_sites(manifest: &mut Manifest) {
 pub(super) fn for_other_classes(manifest: &mut Manifest) {
     if let Some(sparse) = &mut manifest.sparse {
         sparse.fit.trust_gap = TRUST_GAP_MAX;
+        sparse.fit.median_clip = OTHER_CLASSES_CLIP;
     }
 }
 
