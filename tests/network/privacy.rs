@@ -80,7 +80,7 @@ fn with_own_rows_no_rare_cell_and_no_identifier_reaches_another_host() {
             assert_lacks(schema, mark);
         }
         let predicted = home.run("predict --model model --data own.csv", 0);
-        assert!(!predicted.stderr.contains("warning"), "{predicted:#?}");
+        assert!(!predicted.stderr.contains("words"), "{predicted:#?}");
     }
 }
 

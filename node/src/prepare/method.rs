@@ -41,8 +41,8 @@ const SITES_TRUST_GAP: f64 = 0.3;
 pub(super) const SITES_SMOOTHING: f64 = 0.2;
 
 /// The multiple of the median norm to which records are clipped if sites have other classes. A site
-/// that teaches a class alone sends the longest records. With 1.5, the model loses up to 3 points.
-const OTHER_CLASSES_CLIP: f64 = 4.0;
+/// that teaches a class alone sends the longest records. With 4, a linear model can lose 7 points.
+const OTHER_CLASSES_CLIP: f64 = 6.0;
 
 impl RunDescription {
     /// The first given flag that the sparse method does not have.
@@ -197,6 +197,7 @@ pub(super) fn for_other_classes(manifest: &mut Manifest) {
     if let Some(sparse) = &mut manifest.sparse {
         sparse.fit.trust_gap = TRUST_GAP_MAX;
         sparse.fit.median_clip = OTHER_CLASSES_CLIP;
+        sparse.fit.block_clip = OTHER_CLASSES_CLIP;
     }
 }
 
