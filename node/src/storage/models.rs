@@ -115,7 +115,8 @@ pub struct RunFolder {
 }
 
 impl RunFolder {
-    /// A new folder for the run with this identity, on these data. What killed runs have left is removed.
+    /// A new folder for the run with this identity, on these data. What killed runs have left is
+    /// removed.
     ///
     /// # Errors
     /// The system refused.

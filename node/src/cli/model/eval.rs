@@ -23,7 +23,8 @@ const NO_ROWS: &str = "a black box has no rows to measure on; `rumormill models`
 pub(crate) struct EvalArgs {
     #[command(flatten)]
     source: ModelSource,
-    /// Show what a local run measured at its end, by the name in `rumormill models` (default: the last run that was started in this folder)
+    /// Show what a local run measured at its end, by the name in `rumormill models` (default: the
+    /// last run that was started in this folder)
     #[arg(long, value_name = "NAME", conflicts_with_all = ["checkpoint", "data", "program"])]
     model: Option<String>,
     /// Other data. If the run's data are a .csv or .libsvm file: such a file, of which all rows are used. Otherwise: a

@@ -8,8 +8,8 @@ use crate::console::{inline, model_name};
 use crate::member::directory::home;
 use crate::storage::models::{KeptModel, kept, remove, space_of};
 
-/// List the models of earlier runs, the newest first, or remove some. `rumormill predict --model NAME` uses one. A model
-/// stays until you remove it
+/// List the models of earlier runs, the newest first, or remove some. `rumormill predict --model
+/// NAME` uses one. A model stays until you remove it
 #[derive(Clone, Debug, clap::Args)]
 pub(crate) struct ModelsArgs {
     #[command(subcommand)]

@@ -42,7 +42,8 @@ pub(crate) struct ShareArgs {
     /// With --with-code: do not send this file or folder; may be given several times
     #[arg(long, value_name = "PATH", requires = "with_code")]
     pub exclude: Vec<PathBuf>,
-    /// With --with-code: what looks like a key or a token in this file or folder is none, and may be sent; may be given several times
+    /// With --with-code: what looks like a key or a token in this file or folder is none, and may
+    /// be sent; may be given several times
     #[arg(long, value_name = "PATH", requires = "with_code")]
     pub not_secret: Vec<PathBuf>,
     /// Connect to friends on other networks through relays of the public IPFS network. Strangers there learn this machine's addresses and its

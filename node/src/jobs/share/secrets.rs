@@ -10,7 +10,8 @@ use rumormill::data::listed;
 use crate::project::listing::Listing;
 use crate::project::secrets::{Search, Secret, find};
 
-/// Refuses files below `root` that hold secrets. The user vouches for those under the `harmless` paths.
+/// Refuses files below `root` that hold secrets. The user vouches for those under the `harmless`
+/// paths.
 pub(super) fn check_files(root: &Path, listing: &Listing, harmless: &[String]) -> Result<()> {
     let mut found: BTreeMap<&String, Secret> = BTreeMap::new();
     for name in listing.files.iter().map(|file| &file.path) {
