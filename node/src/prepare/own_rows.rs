@@ -161,7 +161,7 @@ impl RunDescription {
         if settled.has_other_classes && members >= COMPARED_MIN {
             say!(
                 "some members have other classes than most, and the defense would take them for liars. So this run only clips \
-                 updates, and leaves out no member for disagreeing"
+                 updates, leaves out no member for disagreeing, and withstands no liar"
             );
         }
         Ok(Some(settled))
