@@ -341,7 +341,9 @@ fn the_same_seed_makes_the_same_run_and_another_seed_another_base_model() {
     let (first, again, other) = (init("a", "7"), init("b", "7"), init("c", "8"));
     // The training is the same, but the run is a different one, because it has its own key.
     let training = |text: &str| -> String {
-        text.lines().filter(|line| !line.starts_with("key = ")).collect::<Vec<_>>().join("\n")
+        let is_of_key =
+            |line: &str| line.starts_with("key = ") || line.starts_with("invitation = ");
+        text.lines().filter(|line| !is_of_key(line)).collect::<Vec<_>>().join("\n")
     };
     assert_eq!(training(&first), training(&again));
     assert_ne!(line(&first, "key"), line(&again, "key"));

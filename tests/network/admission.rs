@@ -199,7 +199,13 @@ fn a_removed_member_comes_back_neither_with_the_run_file_nor_with_a_ticket() {
     hosts.copy_run_file("creator", "newcomer");
     let newcomer = hosts.node("newcomer", &["--peer", &peer]);
     newcomer.wait_for("this node is a member");
-    go_on_together(&[creator, friend, newcomer]);
+    // A member without its history learns the members from one whose invitation is withdrawn.
+    hosts.as_creator(&["withdraw"]);
+    let newest = hosts.status("creator")["certified"].as_u64().unwrap() + 4;
+    newcomer.wait_for(&certified(newest));
+    drop((creator, friend));
+    let flags = ["--rejoin", "--catch-up", "history", "--peer", &address(&newcomer)];
+    hosts.node("friend", &flags).wait_for(&certified(newest));
 }
 
 /// No decision can spread a withdrawal any more.
@@ -251,4 +257,9 @@ fn members_follow_into_later_runs_by_their_keys() {
     friend.wait_for("this node goes on in run");
     successor.wait_for("the run is finished");
     assert_eq!(hosts.status("successor")["members"], 2);
+    friend.signal("INT");
+    friend.end();
+    // Its first command still works, although the ticket is of another key.
+    let again = hosts.join("friend", &[&ticket, "--stay"]);
+    again.wait_for("resumed from the log");
 }

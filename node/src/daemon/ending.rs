@@ -11,6 +11,7 @@ use tracing::warn;
 use crate::daemon::compute::trainer::Quality;
 use crate::daemon::error::DaemonError;
 use crate::daemon::peers::address_book::AddressBook;
+use crate::daemon::peers::private_runs::invited_members;
 use crate::daemon::report::summary::NodeSummary;
 use crate::daemon::report::{classes, members};
 use crate::daemon::setup::{Ending, NodeEnd};
@@ -121,6 +122,7 @@ impl Daemon {
             history.draw(&self.protocol);
         }
         let refusal = self.refusal();
+        let invited_members = invited_members(&self.protocol, |id| self.peers.revocations.has(id));
         let guard =
             self.protocol.state().guard().filter(|_| self.protocol.manifest().has_scripts());
         let ruin = guard.is_some_and(script_loss::is_ruined).then_some(Failure::Diverged);
@@ -168,6 +170,7 @@ impl Daemon {
             status_report,
             have_scripts_ended,
             lacking,
+            invited_members,
             has_met_peers,
             refusal,
             next,

@@ -4,6 +4,7 @@ use std::path::Path;
 use std::sync::Arc;
 
 use anyhow::{Context, Result};
+use rumormill::base::id::NodeId;
 use rumormill::run::manifest::Admission;
 
 use super::last_lines::finish;
@@ -36,6 +37,8 @@ pub(crate) struct End {
     pub(crate) code: u8,
     /// The number of members that its run has had.
     pub(crate) members: usize,
+    /// Those whom a next run admits by their keys.
+    pub(crate) invited_members: Vec<NodeId>,
 }
 
 /// Runs a node to its end, and then in the runs that it follows. It takes the `network` of the last training, and leaves its own there.
@@ -157,8 +160,9 @@ async fn start(
         );
     }
     let members = outcome.status_report.status.members;
+    let invited_members = std::mem::take(&mut outcome.invited_members);
     if is_passing && outcome.status_report.status.differing.is_empty() {
-        return Ok(Some(End { code: 0, members }));
+        return Ok(Some(End { code: 0, members, invited_members }));
     }
     outcome.status_report.line.accuracy_alone = alone.try_recv().ok();
     let code = finish(args, &plan.file.run, &directory, &outcome)?;
@@ -180,7 +184,7 @@ async fn start(
             .iter()
             .for_each(|line| say!("{line}"));
     }
-    Ok(Some(End { code, members }))
+    Ok(Some(End { code, members, invited_members }))
 }
 
 /// Lets other commands find and control the node, until the result is dropped. The node of a local run stops with its parent.

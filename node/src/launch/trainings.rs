@@ -9,11 +9,12 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
 use rumormill::base::id::Height;
+use rumormill::base::id::NodeId;
 use rumormill::base::keys::Keys;
 use rumormill::base::time::Time;
 use rumormill::protocol::message::{Part, Request, Response};
 use rumormill::run::continuation::Continuation;
-use rumormill::run::manifest::{Founders, Manifest, early_s};
+use rumormill::run::manifest::{Founders, Manifest, PROTOCOL_VERSION, early_s};
 use rumormill_supervisor::{Aftermath, DEADLINES, Found, duration};
 use tokio::runtime::Runtime;
 
@@ -50,6 +51,8 @@ pub(crate) struct Member {
     pub(crate) on_started: Option<OnStarted>,
     /// The number of members in each of the last two runs. One that has missed a single run is awaited again.
     members: [usize; 2],
+    /// The members of the last run whom the next one admits by their keys, once a run has ended here.
+    invited_members: Option<Vec<NodeId>>,
     was_creator_away: bool,
     /// The visit to the creator while its script is awaited, and the number of the training that it is about.
     visit: Option<(u32, Visit)>,
@@ -103,6 +106,7 @@ impl Member {
             plan,
             options,
             on_started: None,
+            invited_members: None,
             members: [0; 2],
             was_creator_away: false,
             visit: None,
@@ -138,6 +142,7 @@ impl Member {
         let end =
             node::run(plan, &self.options, on_started, &self.runtime, &mut self.network, remote)?;
         self.members = [self.members[1], end.members];
+        self.invited_members = Some(end.invited_members);
         Ok(end.code)
     }
 
@@ -172,8 +177,15 @@ impl Member {
         let run = &self.plan.file.run;
         let (next, base) = next_manifest(run, session)?;
         let continues = Continuation::new(run.run_id(), 0, &keys.id(), &next.base_hash, Some(keys));
+        let mut earlier_members =
+            self.invited_members.take().unwrap_or_else(|| run.earlier_members.clone());
+        if next.version < PROTOCOL_VERSION {
+            // The manifests of earlier releases have no such list.
+            earlier_members.clear();
+        }
         let next = Manifest {
             continues: Some(continues),
+            earlier_members,
             tickets_of: Some(run.ticket_id().to_string()),
             founders: Founders::Minimum(1),
             graph: None,

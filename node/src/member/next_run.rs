@@ -16,6 +16,7 @@ use crate::config::node_settings::NodeSettings;
 use crate::config::run_file::RunFile;
 use crate::console::span;
 use crate::daemon::peers::names;
+use crate::daemon::peers::private_runs::invited_members;
 use crate::member::invitation;
 use crate::member::replay::Replayed;
 use crate::storage::checkpoint::write_base;
@@ -77,7 +78,9 @@ impl Sequel<'_> {
             // Hosts of the graph may be the ones that are gone.
             graph: None,
             earlier_trainings: 0,
-            earlier_members: invited_members(old, self.revoked),
+            earlier_members: invited_members(protocol, |id| {
+                self.revoked.iter().any(|revocation| revocation.key == *id)
+            }),
             // The members that a closed run names may be the ones that are gone. Up to 0.8.0, a run
             // was open without anybody having chosen that.
             admission: match run.admission {
@@ -96,22 +99,6 @@ impl Sequel<'_> {
             matches!(&prepared.spec, ModelSpec::Language(spec) if spec.reward.is_some());
         Ok(next.with_newest_rules(!has_rewards))
     }
-}
-
-/// The members of a run that were invited to it, and have not been removed.
-fn invited_members(old: &Replayed, revoked: &[Revocation]) -> Vec<NodeId> {
-    let state = old.protocol.state();
-    let mut members = Vec::new();
-    for (origin, id) in state.roster().ids() {
-        let was_invited =
-            state.voters().is_candidate(origin) || old.file.run.earlier_members.contains(id);
-        let is_removed =
-            state.voters().is_revoked(id) || revoked.iter().any(|revocation| revocation.key == *id);
-        if was_invited && !is_removed {
-            members.push(*id);
-        }
-    }
-    members
 }
 
 /// Says in which rules and limits a run differs from the `old` one that it continues.

@@ -1,4 +1,5 @@
 //! The tickets that a run's creator has printed, and what it has revoked. Both are lists in its data directory.
+//! The other members keep the revocations that they have heard of.
 
 use std::path::Path;
 
@@ -61,4 +62,16 @@ pub fn add(directory: &Path, new: impl Iterator<Item = Revocation>) -> Result<()
     all.sort_by_key(|revocation| revocation.key);
     all.dedup();
     write_atomically(&directory.join(REVOKED), codec::encode(&all))
+}
+
+/// Drops all revocations.
+///
+/// # Errors
+/// The system refused.
+pub fn forget(directory: &Path) -> Result<()> {
+    let path = directory.join(REVOKED);
+    if path.exists() {
+        std::fs::remove_file(&path).with_context(|| format!("cannot remove {}", path.display()))?;
+    }
+    Ok(())
 }

@@ -20,8 +20,13 @@ const SPAN: Time = Time::from_millis(30_000);
 /// # Errors
 /// A description of the problem, if the run does not go on or end as it should.
 pub(super) fn groups(seed: u64) -> Result<(), String> {
-    let mut rng = KeyedRng::from_seed("rumormill v26 groups", seed, 0);
-    let n = [10, 13, 22, 40][rng.index(4) as usize];
+    let size = KeyedRng::from_seed("rumormill v26 groups", seed, 0).index(4);
+    fail_together([10, 13, 22, 40][size as usize], seed)
+}
+
+/// Lets nearly a third of `n` voters fail, and checks the pace.
+fn fail_together(n: usize, seed: u64) -> Result<(), String> {
+    let mut rng = KeyedRng::from_seed("rumormill v26 groups", seed, 1);
     let manifest = Manifest {
         rounds: 100_000,
         rounds_per_height: 4,
@@ -97,9 +102,10 @@ mod tests {
     #[test]
     #[ignore = "longer: takes a few seconds"]
     fn a_quorum_goes_on_at_its_pace_whichever_voters_are_missing() {
-        let of_each_method = |seed| [seed, SPSA_SEEDS + seed, SPARSE_SEEDS + seed];
-        let problems =
-            crate::seeds(4).flat_map(of_each_method).filter_map(|seed| groups(seed).err());
+        let of_each_method =
+            |seed| [(22, seed), (22, SPSA_SEEDS + seed), (10, SPARSE_SEEDS + seed)];
+        let cases = crate::seeds(4).flat_map(of_each_method);
+        let problems = cases.filter_map(|(voters, seed)| fail_together(voters, seed).err());
         assert_eq!(problems.collect::<Vec<_>>(), Vec::<String>::new());
     }
 }

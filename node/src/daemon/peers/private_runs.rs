@@ -3,12 +3,14 @@
 //! A peer gets a link and answers only if it is a member, has invited this node, or shows a ticket that counts. All
 //! others hear nothing but [`Response::Private`], and are disconnected.
 
+use std::collections::BTreeSet;
 use std::fmt::Display;
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use libp2p::PeerId;
 use rumormill::base::id::{NodeId, RunId};
 use rumormill::base::keys::Scheme;
+use rumormill::consensus::roster::ROSTER_LEN_MAX;
 use rumormill::consensus::ticket::Pass;
 use rumormill::protocol::Protocol;
 use rumormill::protocol::message::{Frame, Refusal, Request, Response};
@@ -250,4 +252,18 @@ impl Peers {
 fn is_member(protocol: &Protocol, node: &NodeId) -> bool {
     protocol.state().roster().origin(node).is_some()
         || protocol.manifest().earlier_members.contains(node)
+}
+
+/// The members whom the next run admits by their keys: those that were invited to this run or to
+/// an earlier one, and have not been removed.
+pub(crate) fn invited_members(
+    protocol: &Protocol,
+    is_revoked: impl Fn(&NodeId) -> bool,
+) -> Vec<NodeId> {
+    let (roster, voters) = (protocol.state().roster(), protocol.state().voters());
+    let invited = roster.ids().filter(|(origin, _)| voters.is_candidate(*origin));
+    let all: BTreeSet<&NodeId> =
+        invited.map(|(_, id)| id).chain(&protocol.manifest().earlier_members).collect();
+    let remaining = all.into_iter().filter(|id| !voters.is_revoked(id) && !is_revoked(id));
+    remaining.take(ROSTER_LEN_MAX).copied().collect()
 }

@@ -45,7 +45,7 @@ impl Revocations {
     }
 
     /// Whether this ticket or member is revoked.
-    pub(super) fn has(&self, key: &NodeId) -> bool {
+    pub(crate) fn has(&self, key: &NodeId) -> bool {
         self.known.contains_key(key)
     }
 

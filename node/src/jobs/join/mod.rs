@@ -76,6 +76,11 @@ impl Join {
         let mut plan = match kept(run.as_deref(), &args.options)? {
             Some(plan) => {
                 destination.directory = Some(plan.directory.clone());
+                // After `continue`, the run has another key, and admits this member by its own.
+                let is_continued = run != Some(plan.file.run.ticket_id().short());
+                if let Some(ticket) = destination.ticket.as_mut().filter(|_| is_continued) {
+                    ticket.secret = None;
+                }
                 fetch::newest(plan, destination)?
             }
             None => fetch(destination, args, &mut self.may_tell, remote)?,

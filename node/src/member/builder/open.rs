@@ -35,7 +35,7 @@ use crate::prepare::lab::Lab;
 use crate::prepare::prepared::Prepared;
 use crate::storage::identity::{DirectoryLock, Identity, node_of};
 use crate::storage::run_key::RunKey;
-use crate::storage::{checkpoint, run_key};
+use crate::storage::{checkpoint, revoked, run_key};
 
 /// A node that holds its data directory, and has loaded its model and its data.
 pub(crate) struct LoadedNode {
@@ -81,6 +81,11 @@ impl LoadedNode {
             None => (None, None),
             Some((path, at)) => (run_key::take(path, &file.run)?, run_key::read_start(at)?),
         };
+        if settings.recovery.rejoin && run_key.is_none() {
+            // Without a history, this node knows the members only by their tickets, which may be
+            // withdrawn by now. The history and the neighbors bring the revocations back.
+            revoked::forget(directory)?;
+        }
         if entries.is_empty() {
             // If the manifest names no founders, the node with the run's key starts the run.
             check_admission(&file.run, &identity, guest.is_some() || run_key.is_some())?;
