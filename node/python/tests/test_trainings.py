@@ -3,6 +3,7 @@
 import os
 import random
 import sys
+import time
 from pathlib import Path
 
 import habits
@@ -107,6 +108,23 @@ def test_friends_go_from_run_to_run_with_one_ticket(habit, flags):
     end(start("export --data-dir b"))
     assert are_equal(saved()[1], load_file("model.safetensors")) and not Path("b/continued/continued").exists()
     end(start("verify a"))
+
+
+@pytest.mark.slow
+def test_a_friend_whose_ticket_is_withdrawn_stays_for_the_later_trainings():
+    maker = start(f"share {NODE} --data-dir a", *HABITS, "folds", "0", ".")
+    try:
+        join = f"{maker.stdout.readline().removeprefix('rumormill')} {NODE} --data-dir b"
+        friend = start(join, *HABITS, "folds", "1", ".")
+        while not Path("run.start").exists():
+            assert friend.poll() is None, friend.stderr.read()
+            time.sleep(0.01)
+        end(start("withdraw --data-dir a"))
+        said = end(friend)[1]
+        end(maker)
+    finally:
+        maker.kill()
+    assert said.count("joins the creator's next run") == 2 and "trains alone" not in said
 
 
 def test_members_whose_models_differ_train_alone_and_meet_again(local):
