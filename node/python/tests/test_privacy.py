@@ -53,7 +53,8 @@ def test_a_script_behind_the_command_gets_secret_noise_from_its_first_step():
 
 def test_a_block_gets_it_too(node, monkeypatch, capsys):
     monkeypatch.syspath_prepend(".")
-    block = "rumormill.together(model, optimizer, members=1, no_page=True, no_mdns=True, listen='127.0.0.1:0')"
+    flags = "members=1, export='out', no_page=True, no_mdns=True, listen='127.0.0.1:0'"
+    block = f"rumormill.together(model, optimizer, {flags})"
     try:
         exec(SCRIPT.format(block=block), {})
     finally:

@@ -85,14 +85,16 @@ def test_whole_paths_may_lead_through_a_link(anna):
     assert "private/rows" in offer(anna, f"--include {link}/private -- python {link}/train.py")[1]
 
 
-def test_git_cannot_commit_the_key_of_a_run(anna, person):
+def test_git_cannot_commit_the_key_or_the_invitation_of_a_run(anna, person):
     (anna.folder / "runs").mkdir()
     later = person("ben")
     for creator, file in (anna, "runs/a[1]"), (later, "run"):
         creator.run(f"init --model softmax --rounds 8 --out {file}.toml")
+        (creator.folder / f"{file}.txt").write_text("notes")
         commit(creator)
-        assert (creator.folder / f"{file}.key").exists()
-        assert f"{file}.toml" in creator.git("ls-files") and ".key" not in creator.git("ls-files")
+        assert (creator.folder / f"{file}.key").exists() and (creator.folder / f"{file}.toml").exists()
+        tracked = creator.git("ls-files")
+        assert f"{file}.txt" in tracked and f"{file}.toml" not in tracked and ".key" not in tracked
     assert (anna.folder / ".gitignore").read_text() == "private*\n"
 
 
