@@ -324,8 +324,9 @@ fn nodes_with_other_weights_are_refused_with_both_hashes() {
     let init = |seed: u32| {
         let args = prepared(folder.path(), seed);
         let out = folder.path().join(format!("run-{seed}.toml"));
-        let command =
-            ["init", "--members", "2", "--head", "linear", "--rounds", "8", "--out", text(&out)];
+        // The nodes of runs by invitation do not tell each other how these differ.
+        let flags = "init --admission open --members 2 --head linear --rounds 8 --out";
+        let command: Vec<&str> = flags.split(' ').chain([text(&out)]).collect();
         let ended = run(&with(&command, &args));
         assert_eq!(ended.code, 0, "{ended:#?}");
         let file = fs::read_to_string(&out).unwrap();

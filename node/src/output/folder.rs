@@ -12,8 +12,8 @@ use crate::storage::log::LOG_NAME;
 use crate::storage::models::is_of_model;
 
 /// Names in a data directory that a node replaces or removes, and that other programs use, too.
-const OF_A_NODE: [&str; 7] =
-    ["metrics.jsonl", "members.json", "records", "data", "names", "port", "control"];
+const OF_A_NODE: [&str; 6] =
+    ["metrics.jsonl", "members.json", "records", "data", "names", "control"];
 
 /// The beginnings of the names of a node's `.safetensors` files.
 const MODELS_OF_A_NODE: [&str; 4] = ["checkpoint.", "base", "model-", "fixed."];
@@ -43,7 +43,9 @@ pub(crate) fn check_data_directory(folder: Option<&Path>) -> Result<()> {
     }
     let is_of_a_node = |name: &String| {
         let is_model = MODELS_OF_A_NODE.iter().any(|start| name.starts_with(start));
-        OF_A_NODE.contains(&name.as_str()) || (is_model && name.ends_with(".safetensors"))
+        OF_A_NODE.contains(&name.as_str())
+            || (is_model && name.ends_with(".safetensors"))
+            || (name == "port" && !has_port(&folder.join(name)))
     };
     let endangered = listed(names.into_iter().filter(is_of_a_node));
     ensure!(
@@ -53,6 +55,11 @@ pub(crate) fn check_data_directory(folder: Option<&Path>) -> Result<()> {
         folder.display()
     );
     Ok(())
+}
+
+/// Whether a file has a port's number. A node listens there, and leaves the file as it is.
+fn has_port(file: &Path) -> bool {
+    std::fs::read_to_string(file).is_ok_and(|text| text.trim().parse::<u16>().is_ok())
 }
 
 /// Copies a kept model into a new folder, without the records of its run.

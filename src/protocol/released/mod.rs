@@ -1,4 +1,4 @@
-//! The rules and bytes of the released protocols 15 and 19 to 24.
+//! The rules and bytes of the released protocols 15 and 19 to 25.
 //!
 //! **This folder is frozen.** Opening the log of such a run computes each height again, and must find the same bits.
 //! `src/simulator/network/released.rs` and `tests/compatibility/` pin that.

@@ -80,9 +80,14 @@ impl Creator {
         Ok(Creator { run, keys, directory, run_file: path.clone(), invitation })
     }
 
-    /// The keys of all tickets so far, and of the run file's invitation.
-    fn tickets(&self) -> Vec<NodeId> {
-        revoked::tickets(&self.directory).into_iter().chain(self.invitation).collect()
+    /// The keys of all tickets so far, of the run file's invitation, and of the one with which the node was started.
+    fn tickets(&self) -> Result<Vec<NodeId>> {
+        let mut keys = revoked::tickets(&self.directory);
+        keys.extend(self.invitation);
+        keys.extend(invitation::kept(&self.directory)?.map(|secret| secret.guest().ticket.key));
+        keys.sort_unstable();
+        keys.dedup();
+        Ok(keys)
     }
 
     /// Revokes these keys. Returns when that takes effect.
@@ -115,7 +120,7 @@ impl Creator {
 pub(crate) fn withdraw(args: &WithdrawArgs) -> Result<u8> {
     let creator = Creator::find(&args.run)?;
     let keys = match &args.ticket {
-        None => creator.tickets(),
+        None => creator.tickets()?,
         Some(text) => {
             let word = text.split_whitespace().last().unwrap_or_default();
             let ticket = TicketLine::parse(&TicketLine::found_in(word))?
@@ -161,7 +166,7 @@ pub(crate) fn remove(args: &RemoveArgs) -> Result<u8> {
         command_for("leave", &creator.directory)
     );
     // Nothing says which tickets the member has seen.
-    let keys = [vec![member], creator.tickets()].concat();
+    let keys = [vec![member], creator.tickets()?].concat();
     say!(
         "{} is removed {}, and keeps the model so far. The other members stay, but no ticket so far lets anybody join; {}",
         name_of(&member),
