@@ -147,7 +147,7 @@ impl Output {
     pub(crate) fn write_by<T>(&self, write: impl FnOnce(&Path) -> Result<T>) -> Result<T> {
         self.check_replacement()?;
         let written = write(&self.path)?;
-        if ![Kind::Run, Kind::Example].contains(&self.kind) {
+        if ![Kind::Run, Kind::Example].contains(&self.kind) && !crate::script::is_trial() {
             // Without a receipt, the next command merely needs --force.
             let _ = Receipt::keep(&self.path, self.kind, &self.originals);
         }
