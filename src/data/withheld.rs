@@ -36,6 +36,9 @@ const NAMES: &str =
 /// The last words of names of columns of free text.
 const FREE_TEXTS: &str = "note notes comment comments remark remarks description text message";
 
+/// The last words of names of columns of categories. Codes such as `M12` are no identifiers there.
+const CATEGORIES: &str = "type kind category class group model version grade level region zone";
+
 /// What a member has kept out of its summary.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Withheld {
@@ -161,12 +164,13 @@ fn are_private(name: &str, words: &BTreeMap<String, u64>) -> bool {
     let Some(first) = cells.first() else { return false };
     let stem = without_digits(first);
     let is_numbered = |cell: &str| without_digits(cell) == stem;
+    let are_numbered = !ends_with_one_of(name, CATEGORIES) && most_are(&is_numbered);
     let is_many = cells.len() > CATEGORIES_MAX;
     (cells.len() > 2 && names_private_words(name))
         || ends_with_one_of(name, FREE_TEXTS)
         || 2 * cells.iter().filter(is_rare_sentence).count() > cells.len()
         || most_are(&is_address_or_hash)
-        || (is_many && (most_are(&is_numbered) || most_are(&is_full_name)))
+        || (is_many && (are_numbered || most_are(&is_full_name)))
 }
 
 fn without_digits(cell: &str) -> String {
@@ -261,6 +265,7 @@ mod tests {
         assert!(is_private("who", 20, |index| format!("Anna B{}", letters(index))));
         assert!(is_private("who", 3, |index| format!("{}@example.org", letters(index))));
         assert!(is_private("who", 3, |index| format!("7f3a9c0{index}-11aa")));
+        assert!(!is_private("machine_type", 60, |index| format!("M{index}")));
         assert!(!is_private("ward", 8, |index| format!("W{index}")));
         assert!(!is_private("diagnosis", 20, |index| format!("{}{index}", letters(index))));
         assert!(!is_private("school", 3, |index| format!("some college but no degree {index}")));
