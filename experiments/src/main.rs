@@ -84,6 +84,9 @@ enum LabCommand {
         /// Folder for the figures; created if missing.
         #[arg(long, value_name = "FOLDER")]
         out: PathBuf,
+        /// Let --out replace files that are not earlier results. An input is never replaced.
+        #[arg(long)]
+        force: bool,
     },
     /// Compare attacks, aggregation rules and shares of faulty nodes: the accuracy that honest nodes lose, as a table and
     /// a heat map. Exits with 1 unless all honest nodes end with the same model.
@@ -102,6 +105,9 @@ enum LabCommand {
     Reproduce {
         #[command(subcommand)]
         what: reproduce::What,
+        /// Let --out replace files that are not earlier results. An input is never replaced.
+        #[arg(long, global = true)]
+        force: bool,
     },
 }
 
@@ -163,13 +169,13 @@ fn run(command: LabCommand) -> Result<bool> {
         }
         LabCommand::Sim(args) => scenario::run(&args),
         LabCommand::Sweep(args) => sweep::run(&args),
-        LabCommand::Plot { trace, out } => plot::run(&trace, &out).map(|()| true),
+        LabCommand::Plot { trace, out, force } => plot::run(&trace, &out, force).map(|()| true),
         LabCommand::AttackTable(table) => table.run(),
         LabCommand::BlackBox(args) => Ok(args.run()),
         LabCommand::Compare(args) => compare::run(&args).map(|()| true),
         LabCommand::BenchSim(scale) => scale.run(),
         #[cfg(feature = "language")]
         LabCommand::Language(args) => rumormill_experiments::measure::language::run(&args),
-        LabCommand::Reproduce { what } => reproduce::run(what),
+        LabCommand::Reproduce { what, force } => reproduce::run(what, force),
     }
 }

@@ -92,7 +92,8 @@ mod member;
 #[doc(hidden)]
 pub mod net;
 #[cfg(feature = "cli")]
-mod output;
+#[doc(hidden)]
+pub mod output;
 #[doc(hidden)]
 pub mod prepare;
 #[doc(hidden)]

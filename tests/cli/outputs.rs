@@ -50,11 +50,11 @@ fn a_foreign_file_needs_force_and_an_unchanged_output_does_not() {
         fs::write(home.path(file), written).unwrap();
         keeps(&home, file, line, "was changed");
     }
-    keeps(&home, "ring.json", "predict --data clean.csv --out ring.json", "no earlier output");
+    keeps(&home, "ring.json", "predict --data clean.csv --out ring.json", "not an earlier output");
 }
 
 #[test]
-fn the_files_beside_a_run_file_are_outputs_too() {
+fn the_files_next_to_a_run_file_are_outputs_too() {
     let home = with_a_run();
     for (line, stem) in [
         ("continue --data-dir d --rounds 8", "continued"),
@@ -137,7 +137,8 @@ fn a_node_takes_no_folder_in_which_it_would_replace_files() {
     let home = Home::new();
     home.run("init --members 1 --rounds 8 --data clean.csv --model softmax", 0);
     fs::create_dir(home.path("out")).unwrap();
-    let (file, node) = ("out/checkpoint.safetensors", format!("{NODE} --data-dir out"));
+    let file = "out/checkpoint.safetensors";
+    let node = format!("{NODE} --data-dir out");
     fs::write(home.path(file), "mine").unwrap();
     keeps(&home, file, &node, "checkpoint.safetensors");
 
@@ -181,7 +182,7 @@ fn a_local_run_keeps_the_adapters_of_a_gguf_file_without_export() {
     let texts: String = (0..60).map(|number| format!("the film {number} is good\n")).collect();
     fs::write(home.path("texts.txt"), texts).unwrap();
     let flags = "--weights qwen2.gguf --data texts.txt --lora 2 --rounds 4";
-    // So short a run may fail, which keeps its model, too.
+    // Such a short run may fail, but it keeps its model even then.
     run_command(&mut home.command(&format!("local --no-page --nodes 1 {flags}")));
     home.run("export --model texts --out tuned", 0);
     assert!(home.path("tuned/adapter/adapter.gguf").exists());

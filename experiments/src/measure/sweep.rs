@@ -12,6 +12,7 @@ use crate::scenario::plan::Plan;
 use crate::scenario::trace::Sample;
 use crate::scenario::{SeedRun, Seeds, Usage, simulate};
 use crate::support::figure::{self, Condition, Curve, Tone};
+use crate::support::results::ResultFolder;
 use crate::support::statistics::{extent, mean};
 
 /// Arguments of `sweep`.
@@ -31,6 +32,9 @@ pub struct SweepArgs {
     /// Folder for sweep.txt, sweep.csv and sweep.svg; created if missing
     #[arg(long, value_name = "FOLDER")]
     out: Option<PathBuf>,
+    /// Let --out replace files that are not earlier results. An input is never replaced
+    #[arg(long, requires = "out")]
+    force: bool,
 }
 
 /// The scenario with one number of nodes and one learning rate.
@@ -86,13 +90,21 @@ pub fn run(args: &SweepArgs) -> Result<bool> {
     if seeds.is_empty() {
         return Err(Usage("--seeds: name one at least".into()).into());
     }
+    let out = match &args.out {
+        Some(path) => {
+            let out = ResultFolder::create(path, scenario.inputs(&args.scenario), args.force)?;
+            out.check(&["sweep.txt", "sweep.csv", "sweep.svg"])?;
+            Some(out)
+        }
+        None => None,
+    };
     let mut variants = Vec::new();
     for (name, plan) in plans {
         variants.push(Variant { name, outcomes: simulate(&plan, &seeds)? });
     }
     let table = table(&variants);
     print!("{table}");
-    if let Some(out) = &args.out {
+    if let Some(out) = &out {
         let title = format!("{}, mean of {} seeds", scenario.task.model, seeds.len());
         let csv = csv(&variants);
         let axes = ["sent, all nodes (bytes)", "model time (s)"];
@@ -105,7 +117,7 @@ pub fn run(args: &SweepArgs) -> Result<bool> {
         let row = Condition { title, curves: curves.collect() };
         let svg = figure::draw(axes, "held-out loss, worst node", &[row])?;
         let files = [("sweep.txt", table), ("sweep.csv", csv), ("sweep.svg", svg)];
-        crate::support::data::write_all(out, files)?;
+        out.write_all(&files)?;
     }
     let good = |variant: &Variant| variant.outcomes.iter().all(|outcome| outcome.verdict.is_good());
     Ok(variants.iter().all(good))

@@ -8,11 +8,12 @@ pub mod dadao;
 pub mod monna;
 
 use std::fmt;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 
 use anyhow::Result;
 use clap::{Args, Subcommand};
 
+use crate::support::results::ResultFolder;
 use crate::support::statistics::mean;
 
 /// What to reproduce.
@@ -108,33 +109,78 @@ pub struct StreamArgs {
 ///
 /// # Errors
 /// If an input cannot be read or a result cannot be written.
-pub fn run(what: What) -> Result<bool> {
-    let (report, out) = match what {
-        What::All(args) => return all(args),
-        What::Dadao { instances, options } => {
-            let streams = options.streams.unwrap_or(100);
-            (dadao::reproduce(instances.as_deref(), streams)?, options.out)
-        }
-        What::Acid { options } => (acid::reproduce(options.streams.unwrap_or(10)), options.out),
-        What::A9a { data, seed, out } => (a9a::reproduce(&data, seed)?, out),
-        What::Monna { data, seeds, from, steps, rules, out } => {
-            let seeds = from..from.saturating_add(seeds);
-            let report = match rules {
-                true => monna::rules(&data, seeds)?,
-                false => monna::reproduce(&data, seeds, steps)?,
-            };
-            (report, out)
-        }
+pub fn run(what: What, is_forced: bool) -> Result<bool> {
+    let list = match what {
+        What::All(args) => all(args),
+        one => vec![one],
     };
-    if let Some(folder) = &out {
-        report.write(folder)?;
+    let inputs: Vec<PathBuf> = list.iter().filter_map(What::input).cloned().collect();
+    let mut folders = Vec::new();
+    for what in &list {
+        folders.push(what.result_folder(&inputs, is_forced)?);
     }
-    println!("{report}");
-    Ok(report.reproduced == report.claims.len())
+    let mut is_reproduced = true;
+    for (what, folder) in list.into_iter().zip(folders) {
+        let report = what.reproduce()?;
+        if let Some(folder) = &folder {
+            report.write(folder)?;
+        }
+        println!("{report}");
+        is_reproduced &= report.reproduced == report.claims.len();
+    }
+    Ok(is_reproduced)
 }
 
-/// Runs every reproduction. Each writes to its own folder.
-fn all(AllArgs { instances, a9a, mnist, seeds, streams, out }: AllArgs) -> Result<bool> {
+impl What {
+    /// The file or folder that a single reproduction reads.
+    fn input(&self) -> Option<&PathBuf> {
+        match self {
+            What::Dadao { instances, .. } => instances.as_ref(),
+            What::A9a { data, .. } | What::Monna { data, .. } => Some(data),
+            What::Acid { .. } | What::All(_) => None,
+        }
+    }
+
+    /// Creates the folder of `--out`, and checks that the results may be written there.
+    fn result_folder(&self, inputs: &[PathBuf], is_forced: bool) -> Result<Option<ResultFolder>> {
+        let (out, tables): (_, &[&str]) = match self {
+            What::Dadao { options, .. } => (&options.out, &["counts.csv"]),
+            What::Acid { options } => (&options.out, &["averaging.csv"]),
+            What::A9a { out, .. } => (out, &["courses.csv"]),
+            What::Monna { out, rules: true, .. } => (out, &["rules.csv"]),
+            What::Monna { out, .. } => (out, &["accuracy.csv", "ends.csv"]),
+            What::All(_) => unreachable!("`run` splits this into single reproductions"),
+        };
+        let Some(path) = out else { return Ok(None) };
+        let folder = ResultFolder::create(path, inputs.to_vec(), is_forced)?;
+        folder.check(tables)?;
+        folder.check(&["claims.txt"])?;
+        Ok(Some(folder))
+    }
+
+    /// Runs a single reproduction.
+    fn reproduce(self) -> Result<Claims> {
+        match self {
+            What::Dadao { instances, options } => {
+                dadao::reproduce(instances.as_deref(), options.streams.unwrap_or(100))
+            }
+            What::Acid { options } => Ok(acid::reproduce(options.streams.unwrap_or(10))),
+            What::A9a { data, seed, .. } => a9a::reproduce(&data, seed),
+            What::Monna { data, seeds, from, steps, rules, .. } => {
+                let seeds = from..from.saturating_add(seeds);
+                if rules {
+                    monna::rules(&data, seeds)
+                } else {
+                    monna::reproduce(&data, seeds, steps)
+                }
+            }
+            What::All(_) => unreachable!("`run` splits this into single reproductions"),
+        }
+    }
+}
+
+/// Lists every reproduction whose data are given. Each writes to its own folder.
+fn all(AllArgs { instances, a9a, mnist, seeds, streams, out }: AllArgs) -> Vec<What> {
     let folder = |name: &str| out.as_ref().map(|out| out.join(name));
     let options = |name: &str| StreamArgs { streams: Some(streams), out: folder(name) };
     let mut list = vec![
@@ -152,11 +198,7 @@ fn all(AllArgs { instances, a9a, mnist, seeds, streams, out }: AllArgs) -> Resul
         }
         None => eprintln!("left out: monna, which needs --mnist FOLDER"),
     }
-    let mut good = true;
-    for what in list {
-        good &= run(what)?;
-    }
-    Ok(good)
+    list
 }
 
 /// All claims of a reproduction, with the raw numbers.
@@ -205,9 +247,10 @@ impl Claims {
         self.reproduced += usize::from(reproduced);
     }
 
-    fn write(&self, folder: &Path) -> Result<()> {
+    fn write(&self, folder: &ResultFolder) -> Result<()> {
         let files = self.files.iter().map(|(name, lines)| (*name, lines.join("\n") + "\n"));
-        crate::support::data::write_all(folder, files.chain([("claims.txt", format!("{self}\n"))]))
+        let files: Vec<_> = files.chain([("claims.txt", format!("{self}\n"))]).collect();
+        folder.write_all(&files)
     }
 }
 

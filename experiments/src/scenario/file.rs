@@ -507,6 +507,14 @@ where
 }
 
 impl Scenario {
+    /// The files and folders that a run of this scenario reads, including its own file at `path`.
+    pub(crate) fn inputs(&self, path: &Path) -> Vec<PathBuf> {
+        let mut inputs = vec![path.to_owned(), PathBuf::from(&self.task.data)];
+        inputs.extend(self.task.test.clone());
+        inputs.extend(self.graph.file.clone());
+        inputs
+    }
+
     /// Reads a file. Relative paths in it start at the file's folder.
     ///
     /// # Errors

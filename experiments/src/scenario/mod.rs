@@ -28,6 +28,7 @@ use anyhow::{Context, Result};
 use clap::Args;
 use serde_json::json;
 
+use crate::support::results::ResultFolder;
 use crate::support::statistics::{mean, variance};
 use file::{Algorithm, Scenario};
 use plan::Plan;
@@ -52,6 +53,9 @@ pub struct SimArgs {
     /// Folder for trace.csv, figures, the scenario and a README; created if missing
     #[arg(long, value_name = "FOLDER")]
     pub out: Option<PathBuf>,
+    /// Let --out replace files that are not earlier results. An input is never replaced
+    #[arg(long, requires = "out")]
+    pub force: bool,
     /// Print one JSON object on stdout instead of the table
     #[arg(long)]
     pub json: bool,
@@ -219,9 +223,12 @@ pub fn simulate_seed(plan: &Plan, seed: u64) -> Result<SeedRun> {
 /// If the input is wrong or results cannot be written.
 pub fn run(args: &SimArgs) -> Result<bool> {
     let (plan, seeds) = prepare(args)?;
-    if let Some(out) = &args.out {
-        fs::create_dir_all(out).with_context(|| format!("cannot make folder {}", out.display()))?;
-    }
+    let scenario = fs::read_to_string(&args.scenario)
+        .with_context(|| format!("cannot read {}", args.scenario.display()))?;
+    let out = match &args.out {
+        Some(path) => Some(result_folder(path, &plan, &scenario, args.force)?),
+        None => None,
+    };
     let outcomes = simulate(&plan, &seeds)?;
     let table = table(&outcomes);
     if args.json {
@@ -229,10 +236,39 @@ pub fn run(args: &SimArgs) -> Result<bool> {
     } else {
         print!("{table}");
     }
-    if let Some(out) = &args.out {
+    if let Some(out) = &out {
+        if !has_scenario(out, &scenario) {
+            out.file(SCENARIO_COPY).write(&scenario)?;
+        }
         write(args, out, &plan, &outcomes, &table)?;
     }
     Ok(outcomes.iter().all(|outcome| outcome.verdict.is_good()))
+}
+
+/// The name of the scenario's copy in a result folder.
+const SCENARIO_COPY: &str = "scenario.toml";
+
+/// Creates the folder of `--out`, and checks that all results may be written there.
+fn result_folder(
+    path: &Path,
+    plan: &Plan,
+    scenario: &str,
+    is_forced: bool,
+) -> Result<ResultFolder> {
+    let out = ResultFolder::create(path, plan.scenario.inputs(&plan.path), is_forced)?;
+    if !has_scenario(&out, scenario) {
+        out.check(&[SCENARIO_COPY])?;
+    }
+    out.check(&["command.txt", "trace.csv", "README.md"])?;
+    out.check(&plot::TRACE_FIGURES)?;
+    Ok(out)
+}
+
+/// Whether the folder already has a copy of the scenario's text. The command in `command.txt` reads
+/// that copy, so it must not be written again.
+fn has_scenario(out: &ResultFolder, scenario: &str) -> bool {
+    let copy = out.path_of(SCENARIO_COPY);
+    copy.is_file() && fs::read_to_string(copy).is_ok_and(|text| text == scenario)
 }
 
 /// A column of the result table: heading, number of digits, value.
@@ -333,11 +369,14 @@ pub fn trace_csv(outcomes: &[SeedRun]) -> String {
     trace::csv(&traces)
 }
 
-fn write(args: &SimArgs, out: &Path, plan: &Plan, outcomes: &[SeedRun], table: &str) -> Result<()> {
-    let save = |name, text: &str| crate::support::data::write_all(out, [(name, text.into())]);
-    let scenario = fs::read_to_string(&args.scenario)
-        .with_context(|| format!("cannot read {}", args.scenario.display()))?;
-    save("scenario.toml", &scenario)?;
+fn write(
+    args: &SimArgs,
+    out: &ResultFolder,
+    plan: &Plan,
+    outcomes: &[SeedRun],
+    table: &str,
+) -> Result<()> {
+    let save = |name, text: &str| out.file(name).write(text);
     let seeds = match (args.seed, args.seeds) {
         (Some(seed), _) => format!(" --seed {seed}"),
         (None, Some(Seeds(from, to))) => format!(" --seeds {from}..{to}"),
@@ -346,7 +385,7 @@ fn write(args: &SimArgs, out: &Path, plan: &Plan, outcomes: &[SeedRun], table: &
     // The copied scenario works by itself only if it names no other files.
     let task = &plan.scenario.task;
     let alone = task.data == rumormill::data::source::DIGITS && plan.scenario.graph.file.is_none();
-    let file = if alone { "scenario.toml".into() } else { args.scenario.display().to_string() };
+    let file = if alone { SCENARIO_COPY.into() } else { args.scenario.display().to_string() };
     let command = format!("rumormill-lab sim {file}{seeds} --out .\n");
     save("command.txt", &command)?;
     let csv = trace_csv(outcomes);

@@ -13,10 +13,14 @@ use anyhow::{Context, Result, anyhow, bail, ensure};
 use plotters::prelude::*;
 
 use crate::support::figure::{Area, Drawn, svg, with_prefix};
+use crate::support::results::ResultFolder;
 use crate::support::statistics::{extent, mean};
 
 /// A panel's size in pixels.
 const PANEL: (u32, u32) = (420, 330);
+
+/// The file names of a trace's figures.
+pub(super) const TRACE_FIGURES: [&str; 3] = ["accuracy.svg", "loss.svg", "consensus.svg"];
 
 /// Height of the line with the title and the legend.
 const HEAD: u32 = 64;
@@ -142,10 +146,11 @@ pub fn figures(csv: &str) -> Result<Vec<(&'static str, String)>> {
     let (y, x) = ("distance from the mean", axes[0]);
     let held_out = |title, y, series| figure(title, false, &axes.map(|x| Panel { x, y, series }));
     let consensus = [Panel { x, y, series: &distance }];
+    let [accuracy_file, loss_file, consensus_file] = TRACE_FIGURES;
     Ok(vec![
-        ("accuracy.svg", held_out("Accuracy on held-out rows", "accuracy", &accuracy[..])?),
-        ("loss.svg", held_out("Loss on held-out rows", "loss (nats)", &loss[..])?),
-        ("consensus.svg", figure("Distance from consensus", true, &consensus)?),
+        (accuracy_file, held_out("Accuracy on held-out rows", "accuracy", &accuracy[..])?),
+        (loss_file, held_out("Loss on held-out rows", "loss (nats)", &loss[..])?),
+        (consensus_file, figure("Distance from consensus", true, &consensus)?),
     ])
 }
 
@@ -271,11 +276,11 @@ fn digits_of(range: f64) -> usize {
 ///
 /// # Errors
 /// If the file is neither a trace nor a soak, or the folder cannot be written.
-pub fn run(trace: &Path, out: &Path) -> Result<()> {
+pub fn run(trace: &Path, out: &Path, is_forced: bool) -> Result<()> {
     let csv = fs::read_to_string(trace)
         .map_err(|error| super::Usage(format!("cannot read trace {}: {error}", trace.display())))?;
     let figures = figures(&csv).with_context(|| trace.display().to_string())?;
-    crate::support::data::write_all(out, figures)
+    ResultFolder::create(out, vec![trace.to_owned()], is_forced)?.write_all(&figures)
 }
 
 #[cfg(test)]

@@ -22,7 +22,7 @@ fn folder() -> tempfile::TempDir {
 }
 
 fn args(path: &Path) -> SimArgs {
-    SimArgs { scenario: path.into(), seeds: None, seed: None, out: None, json: false }
+    SimArgs { scenario: path.into(), seeds: None, seed: None, out: None, force: false, json: false }
 }
 
 fn prepared(folder: &Path, text: &str) -> Result<(Plan, Vec<u64>), Usage> {
@@ -340,10 +340,40 @@ fn a_result_folder_holds_everything_and_its_figures_are_drawn_from_the_csv() {
     assert_eq!(read("scenario.toml"), text);
     assert!(read("command.txt").starts_with("rumormill-lab sim "));
     let again = folder.path().join("again");
-    plot::run(&out.join("trace.csv"), &again).unwrap();
+    plot::run(&out.join("trace.csv"), &again, false).unwrap();
     for name in ["accuracy.svg", "loss.svg", "consensus.svg"] {
         assert_eq!(read(name), fs::read_to_string(again.join(name)).unwrap());
     }
+}
+
+#[test]
+fn results_replace_a_foreign_file_only_with_force_and_never_an_input() {
+    let folder = folder();
+    let path = |name: &str| folder.path().join(name);
+    let read = |name: &str| fs::read_to_string(path(name)).unwrap();
+    let text = format!("nodes = 4\n{SHORT}[task]\ndata = \"data.csv\"\nbatch = 8\n");
+    fs::write(path("scenario.toml"), &text).unwrap();
+    // The results go into the scenario's own folder, as with the command in `command.txt`.
+    let sim = |force| run(&SimArgs { out: Some(path(".")), force, ..args(&path("scenario.toml")) });
+
+    fs::write(path("README.md"), "my notes").unwrap();
+    let refusal = sim(false).unwrap_err().to_string();
+    assert!(refusal.contains("README.md") && refusal.contains("--force"), "{refusal}");
+    assert_eq!(read("README.md"), "my notes");
+    assert!(!path("trace.csv").exists());
+
+    sim(true).unwrap();
+    assert!(read("README.md").contains("Verdict"));
+    // Earlier results need no --force.
+    sim(false).unwrap();
+    assert_eq!(read("scenario.toml"), text);
+
+    let data = read("data.csv");
+    fs::rename(path("data.csv"), path("trace.csv")).unwrap();
+    fs::write(path("scenario.toml"), text.replace("data.csv", "trace.csv")).unwrap();
+    let refusal = sim(true).unwrap_err().to_string();
+    assert!(refusal.contains("trace.csv is an input"), "{refusal}");
+    assert_eq!(read("trace.csv"), data);
 }
 
 /// Scenario files with damaged bytes are read, or refused with the file's name.

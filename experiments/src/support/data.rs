@@ -1,9 +1,9 @@
-//! Datasets from disk, and results to it.
+//! Datasets from disk.
 
 use std::path::Path;
 use std::{fs, io};
 
-use anyhow::{Context, Result, anyhow};
+use anyhow::{Result, anyhow};
 use rumormill::data::Dataset;
 use rumormill::data::cells::Columns;
 use rumormill::data::file::Found;
@@ -41,16 +41,4 @@ pub fn look(path: &Path) -> io::Result<Found> {
         )),
         false => Ok(Found::File(Box::new(fs::File::open(path)?))),
     }
-}
-
-/// Writes texts into files of a folder, which is made if it is missing.
-pub(crate) fn write_all<'a>(
-    folder: &Path,
-    files: impl IntoIterator<Item = (&'a str, String)>,
-) -> Result<()> {
-    fs::create_dir_all(folder).with_context(|| format!("cannot make {}", folder.display()))?;
-    files.into_iter().try_for_each(|(name, text)| {
-        let path = folder.join(name);
-        fs::write(&path, text).with_context(|| format!("cannot write {}", path.display()))
-    })
 }

@@ -3,6 +3,7 @@
 pub mod data;
 pub(crate) mod figure;
 pub(crate) mod program;
+pub(crate) mod results;
 pub(crate) mod statistics;
 
 /// The arguments of a command, from its flags as a user types them.

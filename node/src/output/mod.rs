@@ -30,14 +30,26 @@ pub(crate) use run_files::RunFiles;
 /// What an output contains. An output replaces only one of its own kind.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
-pub(crate) enum Kind {
+pub enum Kind {
+    /// The predictions of a model.
     Predictions,
+    /// The trace of a local run.
     Trace,
+    /// A graph of nodes.
     Graph,
+    /// A drawing of a graph.
     Drawing,
+    /// The report, a table or a plot of a study.
     Study,
+    /// A file in a result folder of `rumormill-lab`.
+    Experiment,
+    /// The table of runs that `rumormill-lab learn` writes.
+    LearningSweep,
+    /// A file of a built-in example.
     Example,
+    /// An exported model.
     Export,
+    /// A checkpoint of a node's model.
     Checkpoint,
     /// The model with which a run begins.
     Base,
@@ -47,7 +59,7 @@ pub(crate) enum Kind {
 
 /// A file that a command will write.
 #[derive(Clone, Debug)]
-pub(crate) struct Output {
+pub struct Output {
     path: PathBuf,
     kind: Kind,
     /// The files and folders that the command reads.
@@ -60,7 +72,8 @@ pub(crate) struct Output {
 }
 
 impl Output {
-    pub(crate) fn new(path: impl Into<PathBuf>, kind: Kind) -> Output {
+    /// An output without inputs, and without `--force`.
+    pub fn new(path: impl Into<PathBuf>, kind: Kind) -> Output {
         Output {
             path: path.into(),
             kind,
@@ -72,7 +85,7 @@ impl Output {
     }
 
     /// Adds files and folders that the command reads. Paths that do not exist are harmless.
-    pub(crate) fn reading(mut self, inputs: impl IntoIterator<Item: Into<PathBuf>>) -> Output {
+    pub fn reading(mut self, inputs: impl IntoIterator<Item: Into<PathBuf>>) -> Output {
         self.inputs.extend(inputs.into_iter().map(Into::into));
         self
     }
@@ -84,7 +97,7 @@ impl Output {
     }
 
     /// Sets whether the user has given `--force`.
-    pub(crate) fn forced(self, is_forced: bool) -> Output {
+    pub fn forced(self, is_forced: bool) -> Output {
         Output { is_forced, ..self }
     }
 
@@ -93,9 +106,10 @@ impl Output {
     }
 
     /// Refuses a path that cannot be written, or whose file must stay.
-    pub(crate) fn check(&self) -> Result<()> {
+    pub fn check(&self) -> Result<()> {
         self.check_replacement()?;
-        let (folder, path) = (folder_of(&self.path), self.path.display());
+        let folder = folder_of(&self.path);
+        let path = self.path.display();
         ensure!(folder.is_dir(), "cannot write {path}: there is no folder {}", folder.display());
         tempfile::tempfile_in(folder).with_context(|| {
             format!("cannot write {path}; go to a folder in which you may write")
@@ -117,7 +131,7 @@ impl Output {
         let problem = match receipt {
             _ if existing.len() == 0 => return Ok(()),
             _ if self.kind == Kind::Run => "may belong to another run",
-            None => "is no earlier output of this command",
+            None => "is not an earlier output of this command",
             Some(receipt) if !receipt.is_unchanged() => "was changed after rumormill wrote it",
             Some(receipt) if !receipt.has_originals() => "may be the last copy of its model",
             Some(_) => return Ok(()),
@@ -134,7 +148,7 @@ impl Output {
     }
 
     /// Writes the whole file or nothing.
-    pub(crate) fn write(&self, bytes: impl AsRef<[u8]>) -> Result<()> {
+    pub fn write(&self, bytes: impl AsRef<[u8]>) -> Result<()> {
         self.write_by(|path| write_atomically(path, bytes))
     }
 

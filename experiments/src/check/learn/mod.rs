@@ -18,6 +18,7 @@ use std::path::PathBuf;
 use anyhow::{Context, Result};
 use rayon::prelude::*;
 use rumormill::base::sample::KeyedRng;
+use rumormill_node::output::{Kind, Output};
 
 use crate::scenario::file::name_of;
 use crate::support::program::sibling_program;
@@ -74,6 +75,9 @@ pub struct LearnArgs {
     /// CSV file for all runs.
     #[arg(long, value_name = "FILE")]
     out: Option<PathBuf>,
+    /// Let --out replace a file that is not an earlier result. An input is never replaced.
+    #[arg(long, requires = "out")]
+    force: bool,
     /// Flags of `rumormill local` that replace defaults, after `--`, such as: -- --selection mean --audits 0
     #[arg(last = true, value_name = "FLAGS")]
     flags: Vec<String>,
@@ -110,6 +114,7 @@ impl LearnArgs {
     /// # Errors
     /// A run cannot be made, or its honest nodes do not end with one model.
     pub fn run(&self) -> Result<bool> {
+        let out = self.output()?;
         let program = self.sockets.then(sibling_program).transpose()?;
         let seeds: Vec<u64> = match self.only.is_empty() {
             true => (self.from..self.from.saturating_add(self.seeds)).collect(),
@@ -129,10 +134,9 @@ impl LearnArgs {
             Ok(row)
         };
         let rows: Vec<Row> = seeds.par_iter().with_max_len(1).map(row).collect::<Result<_>>()?;
-        if let Some(path) = &self.out {
+        if let Some(out) = &out {
             let text = rows.iter().fold(format!("{header}\n"), |text, row| text + &row.line + "\n");
-            std::fs::write(path, text)
-                .with_context(|| format!("cannot write {}", path.display()))?;
+            out.write(text)?;
         }
         let below: Vec<f64> = rows.iter().map(|row| row.below).collect();
         print!("{}", distribution(&below));
@@ -161,6 +165,16 @@ impl LearnArgs {
             print!("\nthe rival:\n{}", distribution(&rivals));
         }
         Ok(faulty.is_empty() && untold == 0 && is_usually_near(&below))
+    }
+
+    /// The file of `--out`, checked before any run starts.
+    fn output(&self) -> Result<Option<Output>> {
+        let Some(path) = &self.out else { return Ok(None) };
+        // A flag after `--` may name an input, as `--flag FILE` or `--flag=FILE`.
+        let values = self.flags.iter().filter_map(|flag| flag.rsplit('=').next());
+        let output = Output::new(path, Kind::LearningSweep).reading(values).forced(self.force);
+        output.check()?;
+        Ok(Some(output))
     }
 
     fn row(&self, seed: u64, program: Option<&std::path::Path>) -> Result<Row> {

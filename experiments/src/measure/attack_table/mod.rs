@@ -28,6 +28,7 @@ use rumormill_simulator::trainer::Auditors;
 
 use crate::scenario::Usage;
 use crate::scenario::file::Gradients;
+use crate::support::results::ResultFolder;
 use attack::NamedAttack;
 use sockets::Sockets;
 use table::{Row, heat_map, table};
@@ -113,6 +114,9 @@ pub struct AttackTable {
     /// Folder for the CSV file and the heat map; created if missing.
     #[arg(long, value_name = "FOLDER")]
     out: Option<PathBuf>,
+    /// Let --out replace files that are not earlier results. An input is never replaced.
+    #[arg(long, requires = "out")]
+    force: bool,
     /// Print one JSON object per row on stdout instead of the table.
     #[arg(long)]
     json: bool,
@@ -210,6 +214,14 @@ impl AttackTable {
                 field.check(cell, fault)?;
             }
         }
+        let out = match &self.out {
+            Some(path) => {
+                let out = ResultFolder::create(path, vec![PathBuf::from(&self.data)], self.force)?;
+                out.check(&["attacks.csv", "attacks.svg"])?;
+                Some(out)
+            }
+            None => None,
+        };
         let mut references: Vec<AttackCell<'_>> =
             cells.iter().map(|cell| AttackCell { attack: None, fraction: 0.0, ..*cell }).collect();
         // Cells with the same key share their fault-free run.
@@ -233,9 +245,9 @@ impl AttackTable {
         } else {
             print!("{}", table(&rows));
         }
-        if let Some(out) = &self.out {
+        if let Some(out) = &out {
             let files = [("attacks.csv", table::csv(&rows)), ("attacks.svg", heat_map(&rows)?)];
-            crate::support::data::write_all(out, files)?;
+            out.write_all(&files)?;
         }
         Ok(rows.iter().all(|row| row.identical))
     }

@@ -9,12 +9,11 @@
 pub mod cell;
 pub mod table;
 
-use std::io::Write as _;
+use std::fs;
 use std::path::PathBuf;
 #[cfg(feature = "language")]
 use std::sync::Arc;
 use std::time::Instant;
-use std::{fs, io};
 
 use anyhow::{Context, Result, bail};
 use clap::{Args, ValueEnum};
@@ -33,6 +32,7 @@ use table::{Finished, HEADER};
 
 use crate::scenario::plan::Workload;
 use crate::support::data::load;
+use crate::support::results::ResultFolder;
 
 /// Arguments of `compare`.
 #[derive(Args, Clone, Debug)]
@@ -91,7 +91,13 @@ pub struct CompareArgs {
     /// Add to the table in the folder, and skip the runs that it has
     #[arg(long, requires = "out")]
     pub resume: bool,
+    /// Let --out replace files that are not earlier results. An input is never replaced
+    #[arg(long, requires = "out")]
+    pub force: bool,
 }
+
+/// The file with a line for each finished cell.
+const TABLE: &str = "table.csv";
 
 /// Held-out rows that a measurement uses. More would take longer than training.
 const TEST_ROWS_MAX: usize = 2000;
@@ -104,11 +110,19 @@ const TEST_TEXTS_MAX: usize = 300;
 /// # Errors
 /// If the data cannot be read, the settings do not fit, or results cannot be written.
 pub fn run(args: &CompareArgs) -> Result<()> {
-    let mut finished = match &args.out {
-        Some(out) => open(out, args.resume)?,
+    let loaded = loaded(args)?;
+    let out = match &args.out {
+        Some(path) => {
+            let out = ResultFolder::create(path, inputs(args), args.force)?;
+            out.check(&["table.md", "table.svg"])?;
+            Some(out)
+        }
+        None => None,
+    };
+    let mut finished = match &out {
+        Some(out) => open_table(out, args)?,
         None => Vec::new(),
     };
-    let loaded = loaded(args)?;
     let cells = cells(args, &loaded.dataset);
     for (number, cell) in cells.iter().enumerate() {
         if finished.iter().any(|result: &Finished| result.cell == *cell) {
@@ -118,19 +132,16 @@ pub fn run(args: &CompareArgs) -> Result<()> {
         let mut result = cell.run(&loaded).with_context(|| cell.to_string())?;
         result.wall_s = began.elapsed().as_secs_f64();
         eprintln!("{}/{}: {result}", number + 1, cells.len());
-        if let Some(out) = &args.out {
-            let path = out.join("table.csv");
-            let file = fs::OpenOptions::new().append(true).open(&path);
-            let written = file.and_then(|mut file| writeln!(file, "{}", result.to_line()));
-            written.with_context(|| format!("cannot write {}", path.display()))?;
+        if let Some(out) = &out {
+            append(out, &result)?;
         }
         finished.push(result);
     }
     let text = table::markdown(&finished);
     println!("{text}");
-    if let Some(out) = &args.out {
+    if let Some(out) = &out {
         let figure = table::figure(&finished)?;
-        crate::support::data::write_all(out, [("table.md", text), ("table.svg", figure)])?;
+        out.write_all(&[("table.md", text), ("table.svg", figure)])?;
     }
     Ok(())
 }
@@ -169,25 +180,42 @@ fn loaded(args: &CompareArgs) -> Result<Workload> {
     loaded
 }
 
-/// Makes the folder and its table, or reads the cells that the table has.
-fn open(out: &std::path::Path, resume: bool) -> Result<Vec<Finished>> {
-    fs::create_dir_all(out).with_context(|| format!("cannot make {}", out.display()))?;
-    let path = out.join("table.csv");
+/// The files and folders that the command reads.
+fn inputs(args: &CompareArgs) -> Vec<PathBuf> {
+    let mut inputs = vec![PathBuf::from(&args.data)];
+    inputs.extend(args.test.clone());
+    inputs.extend(args.weights.clone());
+    inputs
+}
+
+/// Starts a new table, or with `--resume` reads the cells of the existing one.
+fn open_table(out: &ResultFolder, args: &CompareArgs) -> Result<Vec<Finished>> {
+    let path = out.path_of(TABLE);
     let shown = path.display();
-    match fs::read_to_string(&path) {
-        Ok(_) if !resume => {
-            bail!("{shown} exists: add --resume to continue it, or name another folder")
-        }
-        Ok(text) => {
-            table::parse(&text).with_context(|| format!("{shown} is no table of `compare`"))
-        }
-        Err(error) if error.kind() == io::ErrorKind::NotFound => {
-            fs::write(&path, format!("{HEADER}\n"))
-                .with_context(|| format!("cannot write {shown}"))?;
-            Ok(Vec::new())
-        }
-        Err(error) => Err(error).with_context(|| format!("cannot read {shown}")),
+    // Appending loses no line, so `--resume` needs no `--force`.
+    let output = out.file(TABLE).forced(true);
+    output.check()?;
+    if path.exists() && args.resume {
+        let text = fs::read_to_string(&path).with_context(|| format!("cannot read {shown}"))?;
+        return table::parse(&text).with_context(|| format!("{shown} is no table of `compare`"));
     }
+    // Even an unchanged earlier table needs `--force`, because the user may have meant `--resume`.
+    if path.exists() && !args.force {
+        bail!(
+            "{shown} exists: add --resume to continue it or --force to replace it, or name \
+             another folder"
+        );
+    }
+    output.write(format!("{HEADER}\n"))?;
+    Ok(Vec::new())
+}
+
+/// Adds a line to the table that [`open_table`] has accepted.
+fn append(out: &ResultFolder, result: &Finished) -> Result<()> {
+    let path = out.path_of(TABLE);
+    let text =
+        fs::read_to_string(&path).with_context(|| format!("cannot read {}", path.display()))?;
+    out.file(TABLE).forced(true).write(format!("{}\n{}\n", text.trim_end(), result.to_line()))
 }
 
 /// All cells of the grid, one condition after another.
