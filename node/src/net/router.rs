@@ -1,9 +1,9 @@
 //! Asks the home router to forward this node's ports (UPnP), for as long as the node runs.
 //!
-//! libp2p's own behaviour leases a port for an hour, and does not give it back when it is dropped.
+//! libp2p's own behaviour leases a port for an hour, and does not release it when it is dropped.
 //! Here, a lease is short, so the mappings of a killed node end soon, too.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, Ipv4Addr, SocketAddr, UdpSocket};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -14,21 +14,22 @@ use igd_next::aio::tokio::{Tokio, search_gateway};
 use igd_next::{PortMappingProtocol, SearchOptions};
 use libp2p::Multiaddr;
 use libp2p::multiaddr::Protocol;
-use tokio::sync::{mpsc, watch};
+use tokio::sync::watch;
 use tokio::time::timeout;
 
 use super::address::{Reach, ip_of, is_relayed, port_of, reach};
 
-/// How long the router keeps a mapping that is not renewed, in seconds. Some accept no shorter lease.
+/// How long the router keeps a mapping that is not renewed, in seconds. Some routers refuse a
+/// shorter lease.
 const LEASE_S: u32 = 120;
 
 /// Time between two renewals. One may fail.
 const RENEWAL: Duration = Duration::from_secs(45);
 
-/// The time in which the router answers.
+/// How long the node waits for an answer from the router.
 const ANSWER_WAIT: Duration = Duration::from_secs(5);
 
-/// The longest time that a node waits at its end until the router has removed its mappings.
+/// How long a stopping node waits for the router to remove its mappings.
 const REMOVAL_WAIT: Duration = Duration::from_millis(1_500);
 
 /// A change of the addresses at which the router forwards to this node.
@@ -44,7 +45,11 @@ pub(super) enum Forwarding {
 pub(super) struct PortMappings {
     /// The addresses on which the node listens. The thread ends when this is dropped.
     listening: Option<watch::Sender<Vec<Multiaddr>>>,
-    changes: mpsc::UnboundedReceiver<Forwarding>,
+    /// The public addresses that the router forwards now. Only the latest set is kept, so the
+    /// thread never waits for the node, and nothing queues up.
+    forwarded: watch::Receiver<BTreeSet<Multiaddr>>,
+    /// The forwarded addresses that [`PortMappings::next_change`] has reported so far.
+    reported: BTreeSet<Multiaddr>,
     /// Whether the thread may have a mapping to remove.
     has_router: Arc<AtomicBool>,
     /// It is closed when the thread has ended. The lock only makes the value `Sync`.
@@ -52,24 +57,30 @@ pub(super) struct PortMappings {
 }
 
 impl PortMappings {
-    /// Begins to search for a router.
+    /// Starts searching for a router.
     pub(super) fn start(search: SearchOptions) -> std::io::Result<PortMappings> {
         let (listening, addresses) = watch::channel(Vec::new());
-        let (changed, changes) = mpsc::unbounded_channel();
+        let (publisher, forwarded) = watch::channel(BTreeSet::new());
         let (running, ended) = std::sync::mpsc::channel();
         let has_router = Arc::new(AtomicBool::new(false));
         let found = Arc::clone(&has_router);
         std::thread::Builder::new().name("router".into()).spawn(move || {
             let _running: std::sync::mpsc::Sender<()> = running;
             match tokio::runtime::Builder::new_current_thread().enable_all().build() {
-                Ok(runtime) => runtime.block_on(keep(search, addresses, changed, &found)),
+                Ok(runtime) => runtime.block_on(keep(search, addresses, publisher, &found)),
                 Err(error) => tracing::debug!(%error, "no search for a router"),
             }
         })?;
-        Ok(PortMappings { listening: Some(listening), changes, has_router, ended: ended.into() })
+        Ok(PortMappings {
+            listening: Some(listening),
+            forwarded,
+            reported: BTreeSet::new(),
+            has_router,
+            ended: ended.into(),
+        })
     }
 
-    /// Tells the addresses on which the node listens now.
+    /// Sets the addresses on which the node listens now.
     pub(super) fn set_listening(&self, addresses: Vec<Multiaddr>) {
         if let Some(listening) = &self.listening {
             listening.send_replace(addresses);
@@ -78,10 +89,26 @@ impl PortMappings {
 
     /// Waits for the next change. Dropping the future loses none.
     pub(super) async fn next_change(&mut self) -> Forwarding {
-        match self.changes.recv().await {
-            Some(change) => change,
-            None => std::future::pending().await,
+        loop {
+            if let Some(change) = self.take_change() {
+                return change;
+            }
+            if self.forwarded.changed().await.is_err() {
+                return std::future::pending().await;
+            }
         }
+    }
+
+    /// Takes one difference between the forwarded and the reported addresses. Ends come first.
+    fn take_change(&mut self) -> Option<Forwarding> {
+        let forwarded = self.forwarded.borrow_and_update();
+        if let Some(ended) = self.reported.difference(&forwarded).next().cloned() {
+            self.reported.remove(&ended);
+            return Some(Forwarding::Ends(ended));
+        }
+        let begun = forwarded.difference(&self.reported).next()?.clone();
+        self.reported.insert(begun.clone());
+        Some(Forwarding::Begins(begun))
     }
 }
 
@@ -95,20 +122,20 @@ impl Drop for PortMappings {
     }
 }
 
-/// Finds the router, and keeps mappings there until the sender of the `listening` addresses is dropped.
+/// Finds the router, and keeps mappings there until the sender of the `listening` addresses is
+/// dropped.
 async fn keep(
     search: SearchOptions,
     mut listening: watch::Receiver<Vec<Multiaddr>>,
-    changed: mpsc::UnboundedSender<Forwarding>,
+    forwarded: watch::Sender<BTreeSet<Multiaddr>>,
     has_router: &AtomicBool,
 ) {
     let Some(mut router) = Router::find(search).await else { return };
     has_router.store(true, Ordering::SeqCst);
     while listening.has_changed().is_ok() {
         let addresses = listening.borrow_and_update().clone();
-        for change in router.forward(&addresses).await {
-            let _ = changed.send(change);
-        }
+        router.forward(&addresses).await;
+        forwarded.send_replace(router.mapped.values().cloned().collect());
         let _ = timeout(RENEWAL, listening.changed()).await;
     }
     router.forward(&[]).await;
@@ -144,7 +171,7 @@ impl Router {
     }
 
     /// Makes or renews the mappings for these listening addresses, and removes all others.
-    async fn forward(&mut self, listening: &[Multiaddr]) -> Vec<Forwarding> {
+    async fn forward(&mut self, listening: &[Multiaddr]) {
         let inner = self.inner();
         let is_wanted = |address: &&Multiaddr| ip_of(address) == inner && !is_relayed(address);
         let wanted: Vec<&Multiaddr> = listening.iter().filter(is_wanted).collect();
@@ -155,7 +182,7 @@ impl Router {
                     timeout(ANSWER_WAIT, self.gateway.remove_port(protocol, socket.port())).await;
             }
         }
-        // Many homes get another address each day.
+        // Many homes get a new address every day.
         if !wanted.is_empty()
             && let Ok(Ok(outer)) = timeout(ANSWER_WAIT, self.gateway.get_external_ip()).await
         {
@@ -168,10 +195,6 @@ impl Router {
                 self.mapped.extend(public.map(|public| (address.clone(), public)));
             }
         }
-        let ended = before.iter().filter(|(own, public)| self.mapped.get(own) != Some(public));
-        let begun = self.mapped.iter().filter(|(own, public)| before.get(own) != Some(public));
-        let ended = ended.map(|(_, public)| Forwarding::Ends(public.clone()));
-        ended.chain(begun.map(|(_, public)| Forwarding::Begins(public.clone()))).collect()
     }
 
     /// Asks for one mapping. Returns whether the router has made it.

@@ -1,4 +1,4 @@
-//! Tests with a router that is played on loopback.
+//! Tests with a mock router on loopback.
 
 use std::io::{BufRead, BufReader, Read, Write};
 use std::net::{TcpListener, TcpStream};
@@ -12,10 +12,10 @@ const SERVICE: &str = "urn:schemas-upnp-org:service:WANIPConnection:1";
 /// The lease of each mapping, by its protocol and port.
 type Leases = Arc<Mutex<BTreeMap<String, String>>>;
 
-/// Plays a router with this outer address. Returns how to find it.
-fn played_router(outer: &'static str, leases: Leases) -> SearchOptions {
-    let (search, web) = (UdpSocket::bind("127.0.0.1:0"), TcpListener::bind("127.0.0.1:0"));
-    let (search, web) = (search.unwrap(), web.unwrap());
+/// Starts a mock router with this external address. Returns the options that find it.
+fn mock_router(outer: &'static str, leases: Leases) -> SearchOptions {
+    let search = UdpSocket::bind("127.0.0.1:0").unwrap();
+    let web = TcpListener::bind("127.0.0.1:0").unwrap();
     let options = SearchOptions {
         bind_addr: ([127, 0, 0, 1], 0).into(),
         broadcast_address: search.local_addr().unwrap(),
@@ -89,7 +89,7 @@ fn address(text: &str) -> Multiaddr {
 #[tokio::test]
 async fn mappings_are_short_and_end_with_the_node() {
     let leases = Leases::default();
-    let mut mappings = PortMappings::start(played_router("203.0.113.9", leases.clone())).unwrap();
+    let mut mappings = PortMappings::start(mock_router("203.0.113.9", leases.clone())).unwrap();
     // The last address is in a network without the router.
     let listening =
         ["/ip4/127.0.0.1/tcp/4001", "/ip4/127.0.0.1/udp/4001/quic-v1", "/ip4/172.17.0.1/tcp/4002"];
@@ -114,8 +114,8 @@ async fn mappings_are_short_and_end_with_the_node() {
 #[tokio::test]
 async fn a_router_behind_another_one_is_not_asked_for_ports() {
     let leases = Leases::default();
-    let mut mappings = PortMappings::start(played_router("192.168.0.2", leases.clone())).unwrap();
+    let mut mappings = PortMappings::start(mock_router("192.168.0.2", leases.clone())).unwrap();
     mappings.set_listening(vec![address("/ip4/127.0.0.1/tcp/4001")]);
-    assert_eq!(mappings.changes.recv().await, None);
+    assert!(mappings.forwarded.changed().await.is_err(), "the thread ends without a mapping");
     assert_eq!(*leases.lock(), BTreeMap::new());
 }
