@@ -62,7 +62,7 @@ pub(crate) fn one_line(text: &str) -> String {
     joined
 }
 
-/// A name from a file or a peer, for a place within a line. It cannot begin another line.
+/// Makes a name from a file or a peer safe to print within a line. It cannot start a new line.
 pub(crate) fn inline(name: &str) -> String {
     printable(&name.split_whitespace().collect::<Vec<_>>().join(" "))
 }
@@ -110,9 +110,10 @@ pub(crate) fn model_name(name: &str) -> String {
 
 /// What a run trains. For a script or a black box, `data` names the model.
 pub(crate) fn subject(model: &str, data: &str) -> String {
-    match [SCRIPT, BLACK_BOX].contains(&model) {
-        true => inline(data),
-        false => format!("{} on {}", model_name(model), inline(data)),
+    if [SCRIPT, BLACK_BOX].contains(&model) {
+        inline(data)
+    } else {
+        format!("{} on {}", model_name(model), inline(data))
     }
 }
 

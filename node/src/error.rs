@@ -61,7 +61,7 @@ pub enum Error {
     NotFinite,
     /// One row makes the loss NaN or infinite, at the initial weights and at later ones.
     #[error(
-        "the loss is not finite for row {row} (counted from 0), so no minibatch with that row teaches anything; \
+        "the loss is not finite for row {row} (counted from 0), so minibatches with that row are useless; \
          look for NaN in it, or take it out"
     )]
     RowNotFinite {

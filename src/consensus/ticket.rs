@@ -164,7 +164,7 @@ impl Guest {
         Guest { ticket: Ticket { key, terms, signature }, keys }
     }
 
-    /// A member's own key in the place of a ticket. It lets the member ask questions under another
+    /// A member's own key in place of a ticket. It lets the member ask questions under another
     /// identity after its ticket is spent, and lets nobody join.
     pub fn of_member(keys: Keys) -> Guest {
         let signature = Signature([0; 64]);
@@ -227,7 +227,8 @@ mod tests {
 
     #[test]
     fn a_ticket_for_any_run_needs_the_runs_key_and_a_members_key_is_no_ticket() {
-        let (run, run_key) = (RunId([3; 32]), Keys::simulated(0));
+        let run = RunId([3; 32]);
+        let run_key = Keys::simulated(0);
         let friend = Keys::simulated(2).id();
         let invites = |guest: Guest| {
             guest.invite(&run, &friend).is_for(&run, Scheme::Simulated, &run_key.id(), &friend)

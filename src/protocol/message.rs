@@ -243,7 +243,7 @@ pub enum Request {
     },
     /// How far this friend is. The receiver tells its user.
     Stage(super::stage::StageReport),
-    /// The run's creator has revoked these tickets and members, and no decision has that yet.
+    /// The run's creator has revoked these tickets and members, and that is not certified yet.
     Revoked(Vec<Revocation>),
     /// This node has finished the run, and has met the members at these places of the roster at its
     /// end. The answer is a [`Response::Present`].
@@ -265,8 +265,8 @@ pub enum Misfit {
     /// Its weights, its program or its script are not the run's.
     #[display("its weights, program or script are not those of the run")]
     Model,
-    /// Its rows seem to be [written otherwise](crate::data::mismatch) than the founders'.
-    #[display("its file seems to have other units or class numbers than the founders'")]
+    /// Its rows seem to be [encoded differently](crate::data::mismatch) from the founders'.
+    #[display("its file seems to use different units or class numbers from the founders'")]
     Mismatch,
 }
 

@@ -60,7 +60,7 @@ pub struct Ruleset {
     pub capped_voters: bool,
     /// A column's number is never taken for a name, and the texts of a pair are kept apart.
     pub numbered_columns: bool,
-    /// Mistakes in a table, such as row numbers and spellings of a label, are mended or refused.
+    /// Mistakes in a table, such as row numbers and spellings of a label, are fixed or refused.
     pub mended_tables: bool,
     /// The rules of the subspace method.
     pub subspace: SubspaceRuleset,

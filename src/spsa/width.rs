@@ -25,7 +25,8 @@ const SLOTS: u32 = 8;
 /// The widest probes that are tried.
 const TRIED_MAX: Width = Width(0);
 
-/// A loss is flat only if it is so on this number of minibatches. Few rows may have a slope.
+/// A loss counts as flat only if it is flat on this many minibatches, because only a few rows may
+/// have a nonzero gradient.
 const FLAT_MINIBATCHES: u64 = 64;
 
 /// Probes of a base model on a few minibatches.

@@ -5,7 +5,7 @@ use std::path::Path;
 
 use crate::support::{Ended, Home, run_command};
 
-/// A token, whose parts stand apart so that this file has none.
+/// A token, in separate parts so that this file does not contain one.
 fn token() -> String {
     format!("hf_{}", "x".repeat(34))
 }

@@ -1,4 +1,4 @@
-//! A mistake in a table is mended or refused by each command, and a run keeps its reading.
+//! A mistake in a table is fixed or refused by each command, and a run keeps its reading.
 
 use std::fs;
 

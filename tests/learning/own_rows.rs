@@ -33,7 +33,8 @@ fn sites(lists: &[&[usize]]) -> (Home, String) {
         flags += &format!(" --data {site}.csv");
     }
     let all: BTreeSet<usize> = lists.concat().into_iter().collect();
-    write("new.csv", &Vec::from_iter(all), 3000);
+    let all: Vec<usize> = all.into_iter().collect();
+    write("new.csv", &all, 3000);
     (home, flags)
 }
 

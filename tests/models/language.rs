@@ -324,7 +324,7 @@ fn nodes_with_other_weights_are_refused_with_both_hashes() {
     let init = |seed: u32| {
         let args = prepared(folder.path(), seed);
         let out = folder.path().join(format!("run-{seed}.toml"));
-        // The nodes of runs by invitation do not tell each other how these differ.
+        // The nodes of invitation-only runs do not tell each other how these differ.
         let flags = "init --admission open --members 2 --head linear --rounds 8 --out";
         let command: Vec<&str> = flags.split(' ').chain([text(&out)]).collect();
         let ended = run(&with(&command, &args));

@@ -51,7 +51,8 @@ impl Hosts {
 
     /// Runs a command of the creator about its run.
     fn as_creator(&self, words: &[&str]) -> Ended {
-        let (run_file, directory) = (self.run_file("creator"), self.directory("creator"));
+        let run_file = self.run_file("creator");
+        let directory = self.directory("creator");
         let place = ["--run", text(&run_file), "--data-dir", text(&directory)];
         let ended = run(&[words, &place].concat());
         assert_eq!(ended.code, 0, "{ended:#?}");
@@ -101,7 +102,7 @@ fn the_run_file_admits_its_holders_and_its_secret_goes_nowhere_else() {
     let peer = address(&creator);
 
     assert_refused(hosts.join("stranger", &[&peer]), "for invited members");
-    // The manifest alone is no invitation, and an error does not show a damaged one.
+    // The manifest alone is not an invitation, and an error does not show a damaged one.
     std::fs::write(hosts.run_file("reader"), whole.replace(secret, "")).unwrap();
     assert_refused(hosts.node("reader", &["--peer", &peer]), "for invited members");
     std::fs::write(hosts.run_file("reader"), whole.replace(secret, &secret[..90])).unwrap();
@@ -111,7 +112,7 @@ fn the_run_file_admits_its_holders_and_its_secret_goes_nowhere_else() {
     // A node of another run learns only that it is another one.
     init(&hosts.home("neighbor"), 2, &["--rounds", "32"]);
     let neighbor = hosts.node("neighbor", &["--peer", &peer]);
-    neighbor.wait_for("takes part in another run, which is by invitation");
+    neighbor.wait_for("takes part in another run, which is invitation-only");
     assert!(!neighbor.said("confidential"), "{}", neighbor.log());
     for host in ["stranger", "neighbor"] {
         assert_eq!(files_with(&hosts.home(host), "confidential"), Vec::<PathBuf>::new());
@@ -259,7 +260,7 @@ fn members_follow_into_later_runs_by_their_keys() {
     assert_eq!(hosts.status("successor")["members"], 2);
     friend.signal("INT");
     friend.end();
-    // Its first command still works, although the ticket is of another key.
+    // Its first command still works, although the ticket was signed by another key.
     let again = hosts.join("friend", &[&ticket, "--stay"]);
     again.wait_for("resumed from the log");
 }

@@ -1,4 +1,4 @@
-//! Sites that write the same thing in other codes or units stop before they train.
+//! Sites that write the same thing in different codes or units stop before they train.
 
 use super::own_rows::{start, ticket_in};
 use crate::support::{Home, clusters, run_command};

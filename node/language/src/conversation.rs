@@ -54,7 +54,8 @@ impl Conversations {
     /// The rows of a dataset as tokens. Only the tokens of answers count.
     ///
     /// # Errors
-    /// If a row is no [`Example`], or if template or tokenizer refuse it. The error names the row.
+    /// If a row is not an [`Example`], or the template or tokenizer refuses it. The error names
+    /// the row.
     pub(super) fn encode(&self, rows: &[String]) -> Result<Tokens, LanguageError> {
         let begin = self.tokenizer.beginning().map_err(LanguageError::Tokenizer)?;
         let mut tokens = Tokens { labels: vec![0; rows.len()], ..Tokens::default() };
@@ -94,10 +95,11 @@ impl Conversations {
         Ok(tokens)
     }
 
-    /// The number of tokens that are read of each row.
+    /// The number of tokens that are read from each row.
     ///
     /// # Errors
-    /// If a row is no [`Example`], or if template or tokenizer refuse it. The error names the row.
+    /// If a row is not an [`Example`], or the template or tokenizer refuses it. The error names
+    /// the row.
     pub fn lengths(&self, rows: &[String]) -> Result<Vec<usize>, LanguageError> {
         Ok(self.encode(rows)?.sequences.iter().map(|sequence| sequence.len()).collect())
     }

@@ -353,7 +353,7 @@ def test_parameters_of_unlike_sizes_are_found_or_named_as_still_moving(sigma, ca
 
 
 def test_export_writes_the_start_if_the_end_was_worse(person):
-    # Only the start has the value 0. Everywhere else, the slope leads away from it.
+    # Only the start has the value 0. Everywhere else, the gradient leads away from it.
     program = "import sys\nfor line in sys.stdin: x = float(line.split()[1]); print(x and 1 + (x - 3) ** 2, flush=True)"
     anna = person("anna").write(**{"trap.py": program, "x.txt": "x 0"})
     run = "--members 1 --no-stay --minimize x.txt --sigma 1 --evaluations 60"

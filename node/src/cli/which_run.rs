@@ -18,18 +18,19 @@ use crate::storage::log::LOG_NAME;
 use crate::storage::models::{self, KeptModel};
 use crate::storage::running;
 
-/// What a run has left.
+/// What a run has left on disk.
 pub(crate) enum LastRun {
     /// A run of `local`, or of a node whose data directory is gone.
     Kept(KeptModel),
-    /// A data directory, and the kept model of its run if that is as far as its log.
+    /// A data directory, and the kept model of its run if that is up to date with its log.
     Node(PathBuf, Option<KeptModel>),
 }
 
 impl LastRun {
     /// The run that ran last among those that were started in this folder.
     pub(crate) fn here() -> Result<LastRun> {
-        let (home, here) = (home()?, std::env::current_dir().context("this folder is gone")?);
+        let home = home()?;
+        let here = std::env::current_dir().context("this folder is gone")?;
         let node = Nodes::find()?.of_folder.into_iter().max_by_key(|node| written(node));
         let node_time = node.as_deref().and_then(written);
         let all = models::kept(&home);
@@ -170,7 +171,8 @@ struct Nodes {
 
 impl Nodes {
     fn find() -> Result<Nodes> {
-        let (home, here) = (home()?, std::env::current_dir().ok());
+        let home = home()?;
+        let here = std::env::current_dir().ok();
         let whole = |path: &Path| dunce::canonicalize(oldest(path)).ok();
         let running: BTreeSet<PathBuf> =
             running::nodes(&home).iter().filter_map(|(directory, _)| whole(directory)).collect();

@@ -96,7 +96,7 @@ pub fn pack(
 fn check_size(bytes: u64) -> Result<()> {
     ensure!(
         bytes <= DATA_LEN_MAX as u64 - (1 << 20),
-        "--with-data: the data have {} MiB, but at most {} MiB are sent; pass them on in another way",
+        "--with-data: the data have {} MiB, but at most {} MiB are sent; pass them on some other way",
         bytes >> 20,
         (DATA_LEN_MAX >> 20) - 1
     );

@@ -121,15 +121,17 @@ settings! {
         /// Columns to leave out, by name or by number from 1, separated by commas
         #[serde(skip_serializing_if = "Vec::is_empty")]
         pub ignore_columns: Vec<String>,
-        /// Columns that are right as they are, although they look like row numbers, have a number such
-        /// as -999, or seem to have another unit; by name or by number from 1, separated by commas
+        /// Columns that are right as they are, although they look like row numbers, have a number
+        /// such as -999, or seem to have another unit; by name or by number from 1, separated by
+        /// commas
         #[serde(with = "text", skip_serializing_if = "Option::is_none")]
         pub trust_columns: Option<String>,
-        /// Cells that stand for a missing value, separated by commas: VALUE in all columns, or COLUMN=VALUE
+        /// Cells that stand for a missing value, separated by commas: VALUE in all columns, or
+        /// COLUMN=VALUE
         #[serde(with = "text", skip_serializing_if = "Option::is_none")]
         pub missing_values: Option<String>,
-        /// Labels that differ only in capitals or blanks: merge (one class), or keep (each label is a
-        /// class, also NA) (default: merge, but labels as short as `a` and `A` are refused)
+        /// Labels that differ only in case or whitespace: merge (one class), or keep (each label is
+        /// a class, even NA) (default: merge, but labels as short as `a` and `A` are refused)
         #[serde(with = "text", skip_serializing_if = "Option::is_none")]
         pub spellings: Option<Spellings>,
         /// With --shards own: labels to read as others, such as 1=0,2=1. A file that has the new

@@ -61,7 +61,8 @@ settings! {
         /// Reach nodes behind routers, and be reached there: relays, hole punching and UPnP
         #[default(true)]
         pub nat: bool,
-        /// Ask the router to forward this node's port while it runs (UPnP): true or false [default: only in a run by invitation]
+        /// Ask the router to forward this node's port while it runs (UPnP): true or false [default:
+        /// only in an invitation-only run]
         #[serde(skip_serializing_if = "Option::is_none")]
         pub upnp: Option<bool>,
         /// Connections that the node opens itself; it accepts more

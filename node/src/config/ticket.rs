@@ -12,7 +12,7 @@ use crate::net::{reach, with_peer};
 /// What a ticket's text begins with.
 const PREFIX: &str = "rumor";
 
-/// What the text of a run file's invitation begins with.
+/// The prefix of the invitation in a run file.
 const INVITATION_PREFIX: &str = "invite";
 
 /// Version of the text.
@@ -67,7 +67,7 @@ impl TicketSecret {
         Guest { ticket, keys }
     }
 
-    /// The secret as one word, as a run file has it.
+    /// The secret as one word, as it is written in a run file.
     pub fn to_text(&self) -> String {
         let bytes = codec::encode(&(self.seed, self.terms, self.signature));
         format!("{INVITATION_PREFIX}{}", bs58::encode(bytes).with_check().into_string())

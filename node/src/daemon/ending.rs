@@ -32,9 +32,10 @@ impl Daemon {
             return false;
         }
         self.at_end.follow(&self.protocol, &self.peers.links, &mut self.network);
-        let awaits = match was_finished {
-            true => !self.at_end.lacking(&self.protocol, self.now()).is_empty(),
-            false => self.awaits_somebody() || self.at_end.awaits_answers(),
+        let awaits = if was_finished {
+            !self.at_end.lacking(&self.protocol, self.now()).is_empty()
+        } else {
+            self.awaits_somebody() || self.at_end.awaits_answers()
         };
         self.protocol.is_done(self.now(), awaits)
             && self.sync.serving.time_left(&self.protocol, Instant::now()).is_none()

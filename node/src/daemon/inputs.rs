@@ -136,7 +136,7 @@ impl Daemon {
         self.feed(Input::Response { from, response })
     }
 
-    /// Takes an answer about tickets, addresses or members. Returns whether it is one.
+    /// Handles a response about tickets, addresses or members. Returns `false` for any other.
     fn on_peers_answer(&mut self, node: NodeId, id: RequestId, answer: Option<&[u8]>) -> bool {
         let Daemon { peers, protocol, network, sync, at_end, .. } = self;
         peers.on_shown(protocol, network, node, id, answer)

@@ -180,7 +180,7 @@ pub struct NodeEnd {
     pub have_scripts_ended: bool,
     /// The members that were away at the end of a run of scripts.
     pub lacking: Vec<String>,
-    /// The members whom a next run admits by their keys.
+    /// The members that the next run admits by their keys.
     pub invited_members: Vec<NodeId>,
     /// Whether any frame has come from a peer.
     pub has_met_peers: bool,

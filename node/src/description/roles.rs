@@ -91,7 +91,7 @@ impl FromStr for Role {
 /// Up to this number of liars, each is named in a line.
 pub(crate) const NAMED_MAX: usize = 4;
 
-/// What makes a number after `@` a name, and what makes it an index.
+/// The prefixes that mark a number after `@` as a name or as an index.
 const AS_NAME: &str = "name=";
 const AS_INDEX: &str = "index=";
 
@@ -145,7 +145,8 @@ fn find(topology: &Topology, flag: &str, text: &str) -> Result<usize, String> {
 /// The different nodes that the `texts` after the `@` of a flag mean.
 ///
 /// # Errors
-/// A node is not there or is named twice, or a number is the name of one node and the index of another.
+/// A node is not there or is named twice, or a number is the name of one node and the index of
+/// another.
 pub(crate) fn find_all(
     topology: &Topology,
     flag: &str,

@@ -156,8 +156,9 @@ flags! {
         /// The word of each label: LABEL:WORD,LABEL:WORD
         #[arg(long, value_name = "LABEL:WORD")]
         labels: Option<String>,
-        /// Maximum number of tokens per text. Longer texts are truncated, and the number of them is reported (default: 128;
-        /// conversations are read whole up to 2048; at most as many as the model can read)
+        /// Maximum number of tokens per text. Longer texts are truncated, and their number is
+        /// reported (default: 128; conversations are read in full up to 2048; at most as many as
+        /// the model can read)
         #[arg(long)]
         tokens: Option<u32>,
         /// Maximum number of tokens per minibatch. Rows beyond it are left out (0: no limit)

@@ -35,8 +35,9 @@ pub(crate) struct InitArgs {
     /// --admission invited or --shards own 1; with --summary, one more than these; with --topology, its nodes]
     #[arg(long)]
     pub members: Option<u16>,
-    /// Nodes that may join: invited (those with the run file or a ticket of `rumormill invite`), open (all nodes, but the others
-    /// get no vote, and join only after the start), closed (none; the file names the founders) [default: invited]
+    /// Nodes that may join: invited (those with the run file or a ticket of `rumormill invite`),
+    /// open (all nodes, but the others get no vote, and join only after the start), closed (none;
+    /// the file names the founders) [default: invited]
     #[arg(long, value_parser = admission)]
     pub admission: Option<Admission>,
     /// With --shards own: what `rumormill look FILE --summary` has printed at another founder; may be given several times
@@ -50,7 +51,7 @@ pub(crate) struct InitArgs {
     /// after DADAO) [default: uniform; optimal with --method spsa]
     #[arg(long, requires = "topology")]
     pub rates: Option<RateScheme>,
-    /// Replace an existing file, and the key beside it. An input is never replaced
+    /// Replace an existing file, and the key next to it. An input is never replaced
     #[arg(long)]
     pub force: bool,
     /// Allow faults to be injected into the run's nodes
@@ -220,12 +221,12 @@ pub(crate) fn init(args: &InitArgs) -> Result<u8> {
     match &file.run.graph {
         Some(graph) => say!(
             "copy {out} to the other hosts, and start `rumormill node --run {out} --as NAME` once for each of {}; one of these \
-             nodes must run here, beside the key",
+             nodes must run here, where the key is",
             listed(graph.names.iter().cloned())
         ),
         None if members == 1 => say!("start your node with `rumormill node --run {out}`"),
         None => say!(
-            "start {members} nodes with `rumormill node --run {out} --data-dir DIR`; one of them must run here, beside the key"
+            "start {members} nodes with `rumormill node --run {out} --data-dir DIR`; one of them must run here, where the key is"
         ),
     }
     let others = if file.run.is_private() { "learn nothing" } else { "may join, but get no vote" };

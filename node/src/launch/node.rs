@@ -37,7 +37,7 @@ pub(crate) struct End {
     pub(crate) code: u8,
     /// The number of members that its run has had.
     pub(crate) members: usize,
-    /// Those whom a next run admits by their keys.
+    /// The members that the next run admits by their keys.
     pub(crate) invited_members: Vec<NodeId>,
 }
 

@@ -136,9 +136,10 @@ fn no_peer_warning(progress: &ProgressUpdate, other_runs: usize, is_open: bool) 
             );
         }
         Some(address) => {
-            let join = match is_open {
-                true => format!("run `rumormill join {address}`"),
-                false => "use the ticket that `rumormill invite` prints".into(),
+            let join = if is_open {
+                format!("run `rumormill join {address}`")
+            } else {
+                "use the ticket that `rumormill invite` prints".into()
             };
             text += &format!(
                 "mDNS does not reach every network, so on a new machine {join}, or give a node that has run.toml --peer {address} "

@@ -65,7 +65,7 @@ impl Keeper {
     /// Makes the folder in which the model gets its name. Returns `None` if there is no place for it.
     ///
     /// # Errors
-    /// There is no place, and the model would be lost.
+    /// If the folder cannot be created, and the model would be lost.
     pub(crate) fn new_folder(&self) -> Result<Option<RunFolder>> {
         let run = &self.file.run;
         match home().and_then(|home| RunFolder::new(&home, &run.data, &run.run_id().to_string())) {

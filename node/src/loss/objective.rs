@@ -115,7 +115,8 @@ impl LossObjective {
     }
 
     fn mean_of_batch(&self, weights: &[f32], batch: &[u32]) -> f64 {
-        self.mean(weights, &Vec::from_iter(batch.iter().map(|row| *row as usize)))
+        let rows: Vec<usize> = batch.iter().map(|row| *row as usize).collect();
+        self.mean(weights, &rows)
     }
 
     /// Ends the training if one row has spoiled this `batch`, and would spoil any other.

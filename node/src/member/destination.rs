@@ -32,7 +32,8 @@ impl Destination {
         Destination { ticket, addresses, directory: None }
     }
 
-    /// Begins a visit to its node. A member shows its own key first, because its ticket may be spent.
+    /// Begins a visit to its node. A member shows its own key first, because its ticket may be
+    /// spent.
     pub(crate) fn visit(&self) -> Result<Visit> {
         let mut secret = self.ticket.as_ref().and_then(|ticket| ticket.secret);
         let mut guests = VecDeque::new();

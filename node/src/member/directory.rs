@@ -196,7 +196,8 @@ fn is_of_run(guest: &Guest, run: &Manifest) -> bool {
     run.key.is_some_and(|key| guest.ticket.is_valid(&run.ticket_id(), Scheme::Ed25519, &key))
 }
 
-/// Fails early if the run does not admit this node. One that `is_invited` has a ticket or the run's key.
+/// Fails early if the run does not admit this node. One that `is_invited` has a ticket or the run's
+/// key.
 pub(crate) fn check_admission(
     manifest: &Manifest,
     identity: &Identity,

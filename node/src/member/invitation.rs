@@ -1,7 +1,7 @@
 //! The invitation in a run file: a ticket without addresses, for all who get a copy of the file.
 //!
-//! It stands above the file's tables, so it is no part of the manifest. A node keeps it in a file of
-//! its own, which only its user can read.
+//! It comes before the file's tables, so it is not part of the manifest. A node keeps it in a file
+//! of its own, which only its user can read.
 
 use std::path::Path;
 
@@ -19,13 +19,13 @@ use crate::storage::run_key::keep_out_of_git;
 /// The file of a data directory that has the invitation.
 pub(crate) const FILE_NAME: &str = "invitation";
 
-/// What the invitation's line begins with.
+/// The prefix of the invitation's line.
 const KEY: &str = "invitation";
 
 const COMMENT: &str =
     "# A secret: anybody who has this line can join the run. Give this file only to its members.";
 
-/// The text of a run file with a new invitation, in the place of any that it had.
+/// The text of a run file with a new invitation, which replaces any earlier one.
 fn put_into(text: &str, run_key: &Keys) -> String {
     let random = random_bytes();
     let seed = std::array::from_fn(|index| random[index]);

@@ -97,7 +97,8 @@ fn earliest_checkpoint(
     base: &State,
 ) -> Result<Vec<CheckpointDelta>> {
     let Some(height) = begins_at(log) else { return Ok(Vec::new()) };
-    let (first, last) = (checkpoint::base_path(directory, height), path_in(directory));
+    let first = checkpoint::base_path(directory, height);
+    let last = path_in(directory);
     if !first.exists() {
         return Ok(checkpoints_of(directory, log, run, base));
     }

@@ -149,7 +149,8 @@ impl Settings {
         })
     }
 
-    /// Whether the node asks its router for a port. Unasked, it does so only if strangers get nothing there.
+    /// Whether the node asks its router for a port. By default, it does so only in an
+    /// invitation-only run.
     pub(crate) fn maps_port(&self, is_private: bool) -> bool {
         self.part.upnp.unwrap_or(self.part.nat && is_private)
     }

@@ -23,11 +23,12 @@ pub struct NetworkConfig {
     /// one address to start from.
     #[default(Some(String::new()))]
     pub kad: Option<String>,
-    /// Reach nodes behind routers, and be reached there: relays, hole punching and AutoNAT. This costs a few small
-    /// messages per peer, and dials use the listening port.
+    /// Reach nodes behind routers, and be reached there: relays, hole punching and AutoNAT. This
+    /// costs a few small messages per peer, and dials use the listening port.
     #[default(true)]
     pub nat: bool,
-    /// Ask the router to forward the listening ports (UPnP), so that anybody in the internet reaches them.
+    /// Ask the router to forward the listening ports (UPnP), so that anybody on the internet can
+    /// reach them.
     pub upnp: bool,
     /// Addresses at which others reach this node, if it cannot find them out: a forwarded port, or a cloud's address.
     pub announce: Vec<Multiaddr>,

@@ -34,8 +34,10 @@
 //! ```
 //!
 //! Frames travel by the protocol in `exchange`, and requests by `fetch`. `redial` decides when to dial again, and
-//! `relays` whether others reach this node through a relay. `public` borrows relays of IPFS, and `router` has a port forwarded. `transport` holds the layers below. This module does not interpret the bytes. If a peer sends valid frames with
-//! wrong contents, the caller must [`Network::ban`] it.
+//! `relays` whether others reach this node through a relay. `public` borrows relays of IPFS, and
+//! `router` has a port forwarded. `transport` holds the layers below. This module does not
+//! interpret the bytes. If a peer sends valid frames with wrong contents, the caller must
+//! [`Network::ban`] it.
 //!
 //! Every peer that connects, speaks the exchange protocol and is not refused becomes `Connected`, even if Kademlia dialed it or it connected by
 //! itself. The caller decides which peers are neighbors. [`NetworkConfig::allow`] sets this in advance.

@@ -108,7 +108,7 @@ const DIALS_AT_ONCE: NonZeroU8 = NonZeroU8::new(32).expect("it is not 0");
 /// Time in which a new node learns its addresses. Only then do its dials come from the listening port, as a hole needs it.
 const LISTENING_TIME: Duration = Duration::from_millis(200);
 
-/// Begins the search for a router, if the node is to have ports there.
+/// Starts the search for a router, if the node should ask for port mappings.
 fn start_router(config: &NetworkConfig) -> Option<PortMappings> {
     // A search would only be noise from a node that no other machine can dial.
     if !config.upnp || config.listen.iter().all(|address| reach(address) == Reach::Loopback) {

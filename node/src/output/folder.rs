@@ -1,4 +1,5 @@
-//! Outputs that are folders. An export needs a new one, and a node one without the user's files.
+//! Outputs that are folders. An export needs a new folder. A node needs one in which it replaces
+//! none of the user's files.
 
 use std::path::Path;
 
@@ -15,7 +16,7 @@ use crate::storage::models::is_of_model;
 const OF_A_NODE: [&str; 6] =
     ["metrics.jsonl", "members.json", "records", "data", "names", "control"];
 
-/// The beginnings of the names of a node's `.safetensors` files.
+/// The prefixes of the names of a node's `.safetensors` files.
 const MODELS_OF_A_NODE: [&str; 4] = ["checkpoint.", "base", "model-", "fixed."];
 
 /// Refuses a folder for a model that exists or cannot be made. `flag` is what names the folder.
@@ -50,14 +51,14 @@ pub(crate) fn check_data_directory(folder: Option<&Path>) -> Result<()> {
     let endangered = listed(names.into_iter().filter(is_of_a_node));
     ensure!(
         endangered.is_empty(),
-        "{} is no data directory yet, and a node would write over its {endangered}; name a new \
+        "{} is not a data directory yet, and a node would overwrite its {endangered}; name a new \
          folder with --data-dir",
         folder.display()
     );
     Ok(())
 }
 
-/// Whether a file has a port's number. A node listens there, and leaves the file as it is.
+/// Whether a file holds a port number. A node listens there, and leaves the file as it is.
 fn has_port(file: &Path) -> bool {
     std::fs::read_to_string(file).is_ok_and(|text| text.trim().parse::<u16>().is_ok())
 }

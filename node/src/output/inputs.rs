@@ -22,7 +22,7 @@ fn files_of(inputs: &Inputs) -> Vec<PathBuf> {
     let words = commands.filter_map(crate::system::split).flatten();
     for word in words.chain(inputs.script.iter().cloned()) {
         let value = Path::new(word.rsplit('=').next().unwrap_or_default());
-        // A folder among a command's words may as well be the place for its results.
+        // A folder among a command's words might instead be the place for its results.
         if value.is_file() {
             files.push(value.into());
         }

@@ -11,7 +11,7 @@ use crate::member::directory::home;
 use crate::storage::file::{folder_of, write_atomically};
 use crate::system::create_private_folder;
 
-/// The folder of the receipts, beside the data directories.
+/// The folder of the receipts, next to the data directories.
 const FOLDER: &str = "outputs";
 
 /// The last output that was written to a path.

@@ -25,7 +25,7 @@ pub(crate) struct RunFiles {
 }
 
 impl RunFiles {
-    /// The run file at `path`, and the files beside it. The base model comes from the `originals`.
+    /// The run file at `path`, and the files next to it. The base model comes from the `originals`.
     pub(crate) fn new(
         path: &Path,
         inputs: &[PathBuf],
@@ -35,15 +35,15 @@ impl RunFiles {
         let output =
             |path: PathBuf, kind| Output::new(path, kind).reading(inputs).forced(is_forced);
         // `share` has no --force.
-        let beside = |path: PathBuf, kind| Output {
+        let companion = |path: PathBuf, kind| Output {
             remedy: "move it away, or give the run's file another name",
             ..output(path, kind)
         };
         RunFiles {
             file: output(path.into(), Kind::Run),
-            key: beside(run_key::path_of(path), Kind::Run),
-            start: beside(run_key::start_of(path), Kind::Run),
-            base: beside(path.with_extension("base.safetensors"), Kind::Base).copy_of(originals),
+            key: companion(run_key::path_of(path), Kind::Run),
+            start: companion(run_key::start_of(path), Kind::Run),
+            base: companion(path.with_extension("base.safetensors"), Kind::Base).copy_of(originals),
         }
     }
 

@@ -51,10 +51,13 @@ const CALLS_PER_TRIED: u64 = 50;
 /// Seconds for starting the nodes, their last decision, and writing the model.
 const START_AND_END_S: f64 = 0.3;
 
-/// Machines compute with different precision. So their values may differ by this part of the value,
-/// and by this part of a usual slope, which counts where the value is near zero. Both are guesses.
+/// Machines compute with different precision. So their values may differ by this fraction of the
+/// value. This is a guess.
 const VALUE_TOLERANCE: f64 = 0.002;
-const SLOPE_TOLERANCE: f64 = 0.01;
+
+/// They may also differ by this fraction of the typical change over one sigma, which matters where
+/// the value is near zero. This is a guess, too.
+const CHANGE_TOLERANCE: f64 = 0.01;
 
 impl Inputs {
     /// The number of calls that a node makes at once, if this many share the machine. Each has at least the two of a pair.
@@ -281,10 +284,10 @@ pub(super) fn load(file: &RunFile) -> Result<Loaded> {
     Ok(loaded(objective, run.data_hash.clone()))
 }
 
-/// Whether more than rounding sets two machines' values apart, for a function with this usual `slope`
-/// per sigma. A call that gave no number proves nothing.
-fn is_other_value(own: f64, theirs: f64, slope: f64) -> bool {
-    (own - theirs).abs() > VALUE_TOLERANCE * own.abs().min(theirs.abs()) + SLOPE_TOLERANCE * slope
+/// Whether two machines' values differ by more than rounding. `change` is the function's typical
+/// change over one sigma. A call that gave no number proves nothing.
+fn is_other_value(own: f64, theirs: f64, change: f64) -> bool {
+    (own - theirs).abs() > VALUE_TOLERANCE * own.abs().min(theirs.abs()) + CHANGE_TOLERANCE * change
 }
 
 fn loaded(objective: BlackBoxObjective, data_hash: String) -> Loaded {
@@ -300,7 +303,7 @@ mod tests {
 
     #[test]
     fn only_rounding_may_set_two_machines_apart() {
-        for (own, theirs, slope, is_other) in [
+        for (own, theirs, change, is_other) in [
             (75.0, 75.1, 1.0, false),
             (75.0, 76.0, 1.0, true),
             (1e-9, 0.0, 1.0, false),
@@ -308,7 +311,7 @@ mod tests {
             (f64::INFINITY, 75.0, 1.0, true),
             (f64::NAN, 75.0, 1.0, false),
         ] {
-            assert_eq!(is_other_value(own, theirs, slope), is_other, "{own} and {theirs}");
+            assert_eq!(is_other_value(own, theirs, change), is_other, "{own} and {theirs}");
         }
     }
 }

@@ -115,7 +115,8 @@ pub(super) fn question_classes(asked: &RunDescription, dataset: &Dataset) -> Res
     if is_said || asked.from.is_some() {
         return Ok(());
     }
-    let (name, classes) = (&dataset.name, dataset.classes);
+    let name = &dataset.name;
+    let classes = dataset.classes;
     let rows = dataset.train.rows() + dataset.test.rows();
     let are_numbers = dataset.class_names.iter().all(|class| class.parse::<f64>().is_ok());
     if are_numbers && classes > NUMBERED_CLASSES_MAX {
@@ -158,7 +159,7 @@ fn question_texts(asked: &RunDescription, dataset: &Dataset) -> Result<()> {
     Ok(())
 }
 
-/// What helps if rows have several labels.
+/// The advice for when rows have several labels.
 const ONE_CLASS: &str = "a row has one class, so give each tag a column of yes and no, and train a run for each with --label-column";
 
 /// Refuses lists of labels. Each combination would be a class of its own.

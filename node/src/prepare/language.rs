@@ -23,8 +23,8 @@ use {
     rumormill_language::{Conversations, Folder, LanguageModel, LinearProbe},
 };
 
-/// Without `--tokens`, conversations are read whole up to this length. The time of attention grows
-/// with its square, so the user decides on longer ones.
+/// Without `--tokens`, conversations are read in full up to this length. The time of attention
+/// grows with its square, so the user decides on longer ones.
 #[cfg(feature = "language")]
 const FITTED_TOKENS_MAX: usize = 2048;
 
@@ -80,7 +80,7 @@ pub fn objective(
     Ok(Arc::new(rumormill_language::RewardedModel::new(device, &folder, spec, dataset, scorer)?))
 }
 
-/// Lets a new run read its conversations whole, unless the user has chosen `--tokens`.
+/// Lets a new run read its conversations in full, unless the user has chosen `--tokens`.
 ///
 /// # Errors
 /// The model cannot read them, or they are too long for a default.
@@ -116,8 +116,8 @@ pub(super) fn fit_tokens(spec: &mut ModelSpec, inputs: &Inputs, dataset: &Datase
     Ok(())
 }
 
-/// Refuses the length that [`fit_tokens`] has chosen, if this number of `nodes` would lack the memory
-/// for backward passes. They would fall back to probes, and learn far less.
+/// Refuses the length that [`fit_tokens`] has chosen, if this number of `nodes` would lack the
+/// memory for backward passes. They would fall back to probes, and learn far less.
 pub(super) fn check_fitted_tokens(
     spec: &ModelSpec,
     objective: &dyn Objective,

@@ -81,7 +81,8 @@ impl RunFile {
         Ok(other)
     }
 
-    /// What stands for the run's files if they have more than is trained on. Otherwise `None`.
+    /// The extracts that replace the run's files, or `None` if the files hold only what is trained
+    /// on.
     pub(crate) fn extracts(&self) -> Result<Option<Extracts>> {
         let (_, Reading { source, look }) = self.read_data()?;
         Ok(busy("packing the data", || source.extracts(&look))?)

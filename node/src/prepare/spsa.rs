@@ -144,7 +144,7 @@ fn program_width(run: &Prepared, rows: u32, given: Option<Width>) -> Result<Widt
     let width = run.tried_width(rows, given)?;
     if width.is_none() && given.is_none() {
         let trials = run.trials(rows)?;
-        let is_flat = busy("trying widths of probes", || trials.is_flat());
+        let is_flat = busy("trying probe widths", || trials.is_flat());
         run.works()?;
         ensure!(
             !is_flat,
@@ -186,7 +186,7 @@ impl Prepared {
     /// The width at which probes on this number of `rows` find a slope. Only a `given` one is tried.
     pub(crate) fn tried_width(&self, rows: u32, given: Option<Width>) -> Result<Option<Width>> {
         let trials = self.trials(rows)?;
-        let width = busy("trying widths of probes", || match given {
+        let width = busy("trying probe widths", || match given {
             Some(width) => trials.changes_loss(width).then_some(width),
             None => trials.width(),
         });

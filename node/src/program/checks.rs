@@ -10,8 +10,8 @@ use super::ProgramObjective;
 /// Two losses of the same question may differ by this part. GPUs add in any order.
 const REPEATED_TOLERANCE: f64 = 1e-4;
 
-/// Two gradients of the same question may be apart by this part of their length. Audits compare
-/// directions, and these still correlate with 0.95.
+/// Two gradients for the same rows and seed may differ by this fraction of their norm. Audits
+/// compare directions, and these still correlate with 0.95.
 const GRADIENT_TOLERANCE: f64 = 0.3;
 
 /// What the first answers of a program have shown.
@@ -26,8 +26,8 @@ pub struct Answers {
 }
 
 impl Answers {
-    /// Refuses a program that does not repeat, if the run depends on that. Probes of the usual width
-    /// would measure mostly its noise, and audits would take it for a lie.
+    /// Refuses a program that is not deterministic, if the run depends on that. Probes of the usual
+    /// width would measure mostly its noise, and audits would take it for a lie.
     ///
     /// # Errors
     /// The cause and its remedies.
@@ -36,7 +36,7 @@ impl Answers {
             return Ok(());
         }
         let measured = if self.is_probed { "losses" } else { "gradients" };
-        let cause = format!("your program finds different {measured} for the same rows and seed");
+        let cause = format!("your program returns different {measured} for the same rows and seed");
         let remedy =
             "draw all random numbers from the node's seed (in Python: from the default generators)";
         ensure!(
@@ -68,9 +68,10 @@ pub fn check_answers(
     let held_out = program.rows(Split::Sample);
     let judged = program.mean_at(base, &held_out[..rows.len().min(held_out.len())]);
     let mut gradient = vec![0.0; base.layout().dim()];
-    let first = match is_probed {
-        true => program.losses(base, &[None], rows, &mut scratch)[0],
-        false => program.grads(base, rows, &mut gradient, &mut scratch),
+    let first = if is_probed {
+        program.losses(base, &[None], rows, &mut scratch)[0]
+    } else {
+        program.grads(base, rows, &mut gradient, &mut scratch)
     };
     let second = program.losses(base, &[None], rows, &mut scratch)[0];
     program.works()?;

@@ -16,8 +16,8 @@ struct Searched {
 }
 
 impl SpoiledRows {
-    /// The row that has spoiled a `batch`, unless one of its rows was found before. `loss` is that of
-    /// any rows.
+    /// The row that has spoiled a `batch`, unless one of its rows was found before. `loss` is that
+    /// of any rows.
     pub(crate) fn search(&self, batch: &[u32], loss: impl FnMut(&[u32]) -> f64) -> Option<u32> {
         let mut searched = self.0.lock();
         if searched.times >= SEARCHES_MAX || batch.iter().any(|row| searched.found.contains(row)) {
@@ -30,8 +30,8 @@ impl SpoiledRows {
     }
 }
 
-/// Whether a `row` that has spoiled a `batch` does so at the first weights, too, which have this
-/// `loss`. Then training has not caused it, and no rollback mends it.
+/// Whether a `row` that has spoiled a `batch` also does so at the initial weights, which have this
+/// `loss`. Then training did not cause it, and no rollback fixes it.
 pub(crate) fn always_spoils(row: u32, batch: &[u32], mut loss: impl FnMut(&[u32]) -> f64) -> bool {
     let alone = vec![row; batch.len()];
     !loss(&alone).is_finite() && !loss(batch).is_finite()
@@ -41,12 +41,12 @@ pub(crate) fn always_spoils(row: u32, batch: &[u32], mut loss: impl FnMut(&[u32]
 pub(crate) fn warn_of(row: u32) {
     say!(
         "warning: with the present weights, your loss is not finite for row {row} (counted from 0), so minibatches with that \
-         row teach nothing; look for NaN, an overflow or a logarithm of zero"
+         row are useless; look for NaN, an overflow or a logarithm of zero"
     );
 }
 
-/// A row whose loss is not finite, alone and beside a row whose own loss is. Each call has as many
-/// rows as the batch, since some layers refuse few.
+/// A row whose loss is not finite, both alone and together with a row whose loss is finite. Each
+/// call has as many rows as the batch, since some layers refuse small batches.
 fn culprit(batch: &[u32], mut loss: impl FnMut(&[u32]) -> f64) -> Option<u32> {
     let mut is_finite = |rows: &[u32]| {
         loss(&Vec::from_iter(rows.iter().copied().cycle().take(batch.len()))).is_finite()

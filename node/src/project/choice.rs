@@ -25,7 +25,7 @@ pub(crate) enum Why {
     NoTarget,
     #[display("a virtual environment, or a folder of git or Python")]
     OfTools,
-    #[display("files of this name hold secrets; rename it if it has none")]
+    #[display("files with this name hold secrets; rename it if it has none")]
     Secret,
     #[display("a run file, which admits its holder")]
     RunFile,

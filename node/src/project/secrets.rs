@@ -108,7 +108,7 @@ pub(super) fn is_run_file(path: &Path) -> bool {
 pub(crate) fn find(mut source: impl Read, search: Search) -> io::Result<Option<Secret>> {
     let mut piece = Vec::new();
     let mut len = source.by_ref().take(PIECE_LEN).read_to_end(&mut piece)? as u64;
-    // PowerShell writes UTF-16, in which each letter of a token has a zero byte beside it.
+    // PowerShell writes UTF-16, in which each letter of a token is followed by a zero byte.
     let is_utf16 = piece.starts_with(&[0xff, 0xfe]) || piece.starts_with(&[0xfe, 0xff]);
     let len_max = if piece.contains(&0) { BINARY_LEN_MAX } else { u64::MAX };
     let line_ends = |bytes: &[u8]| bytes.iter().filter(|byte| **byte == b'\n').count();
@@ -151,10 +151,10 @@ fn first_match(bytes: &[u8], search: Search) -> Option<(&'static str, usize)> {
     })
 }
 
-/// Whether a value is drawn by chance, unlike a name such as `tokenizer_v2.bos_token_id`. Then it
-/// often changes between digits, small letters and capitals.
+/// Whether a value looks random, unlike a name such as `tokenizer_v2.bos_token_id`. Then it
+/// often switches between digits, lowercase and uppercase letters.
 fn looks_random(value: &[u8]) -> bool {
-    // It is a call of a function.
+    // It is a function call.
     if value.ends_with(b"(") {
         return false;
     }
@@ -173,7 +173,7 @@ fn looks_random(value: &[u8]) -> bool {
 mod tests {
     use super::*;
 
-    /// Made up, like all values here. Prefixes stand apart, so that this file has no secret.
+    /// Made up, like all values here. Prefixes are separate, so that this file matches no rule.
     const RANDOM: &str = "q7Lm2Xc9Vb4Nz8Ka1Sd5Fg3Hj6Wp7Rt2Yu9Ei4";
     const HEX: &str = "9f86d081884c7d659a2feaa0c55ad015a3bf4f1b";
 

@@ -15,8 +15,8 @@ use walkdir::WalkDir;
 use crate::storage::file::write_atomically;
 use crate::storage::identity::{DirectoryLock, LOCK_FILE_NAME, LockError};
 
-/// The user is told what the models need after each run beyond these bytes, and whenever their
-/// number is a multiple of this one.
+/// After a run, the user is told how much space the models need if they exceed these bytes, or if
+/// their number is a multiple of this one.
 const TOLD_BYTES: u64 = 2 << 30;
 const TOLD_COUNT: usize = 100;
 
@@ -38,7 +38,7 @@ const ABOUT: &str = "about.json";
 /// The file with the settings and the verdict of a local run that had faults.
 pub(crate) const EXPERIMENT: &str = "experiment.json";
 
-/// The files beside a model that are about its run.
+/// The files in a model's folder that describe its run.
 const RECORDS: [&str; 8] = [
     ABOUT,
     START,
@@ -193,7 +193,7 @@ impl RunFolder {
         Ok(std::fs::remove_dir(unfinished)?)
     }
 
-    /// Notes that the run has ended. Now and then, the user is told what all models need.
+    /// Notes that the run has ended. Now and then, the user is told how much space all models need.
     ///
     /// # Errors
     /// The system refused.
@@ -267,7 +267,7 @@ fn has_model(run_folder: &Path) -> bool {
     [MODEL, ADAPTER].iter().any(|name| run_folder.join(name).exists())
 }
 
-/// Whether a file in a run's folder is a part of its model.
+/// Whether a file in a run's folder is part of its model.
 pub(crate) fn is_of_model(file: &Path) -> bool {
     !RECORDS.iter().any(|name| file.ends_with(name))
 }
@@ -276,7 +276,7 @@ fn bytes_of(models: &[KeptModel]) -> u64 {
     models.iter().map(|model| model.bytes).sum()
 }
 
-/// A line that says what these models need, and how to free that space.
+/// A line that says how much space these models need, and how to free it.
 pub(crate) fn space_of(models: &[KeptModel]) -> String {
     let subject = match models.len() {
         1 => "the kept model needs".into(),
@@ -304,7 +304,7 @@ pub(crate) fn last_without_model(home: &Path, folder: &Path) -> Option<RunWithou
             return None;
         }
         let start = Start::read(&path).filter(|start| start.folder == folder)?;
-        // A run that goes on holds the lock.
+        // A run that is still in progress holds the lock.
         DirectoryLock::acquire(&path).ok()?;
         let time = modified(&path.join(ABOUT)).or_else(|| modified(&path.join(START)))?;
         Some(RunWithoutModel { name: name_of(&path), run: start.run, time })

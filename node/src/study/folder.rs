@@ -187,7 +187,9 @@ impl Folder {
     /// Writes the table, the report and the plots. Those of a finished study are replaced only by whole ones.
     pub(super) fn conclude(&self, files: &[(String, Vec<u8>)], is_finished: bool) -> Result<()> {
         if is_finished || !is_complete(&self.path) {
-            files.iter().try_for_each(|(name, bytes)| self.output(name).write(bytes))?;
+            for (name, bytes) in files {
+                self.output(name).write(bytes)?;
+            }
         }
         if is_finished {
             fs::rename(self.path.join(JOURNAL), self.path.join(ALL_RUNS))

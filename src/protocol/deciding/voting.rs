@@ -214,10 +214,10 @@ impl<'a> Voter<'a> {
     /// quorum has had the time to skip a view.
     ///
     /// A wrong suspicion costs a view, and never changes what is decided. It ends once every voter
-    /// has had a turn, so that a decision is made on any slow network.
+    /// has had a turn, so that a decision is made however slow the network is.
     fn is_leader_absent(&self, decision: &Decision<Arc<Proposal>>, height: &HeightState) -> bool {
         let leader = decision.leader(decision.view());
-        let has_ended_records = height.ledger.segment(leader).is_some_and(|own| own.closed);
+        let has_ended_records = height.ledger.segment(leader).is_some_and(|segment| segment.closed);
         decision.follows_a_skip()
             && decision.view() as usize <= decision.voters().len()
             && leader != self.me

@@ -21,8 +21,8 @@ const KEPT_MEMBERS: usize = 32;
 /// Up to this number of members, excluded ones keep their places. So they cannot simply join again.
 const KEPT_EXCLUDED: usize = ROSTER_LEN_MAX / 4;
 
-/// This number of a height's first leaders take turns by seniority, and the later ones are drawn.
-/// Machines of one site are neighbors in seniority, and they fail together.
+/// This number of a height's first leaders take turns by seniority, and the later ones are drawn at
+/// random. Machines of one site are neighbors in seniority, and they fail together.
 const LEADERS_IN_TURN: usize = 2;
 
 impl Rules {

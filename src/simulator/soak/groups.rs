@@ -11,11 +11,13 @@ use super::{LIMIT, ms, network, some_graph, some_link, some_manifest, verdict};
 use crate::bookkeeper::Bookkeeper;
 use crate::network::{Action, Simulation};
 
-/// The time in which the run gets over the failure. Its pace is measured for as long, before and after.
+/// The time that the run has to recover from the failure. Its pace is measured for as long, before
+/// and after.
 const SPAN: Time = Time::from_millis(30_000);
 
 /// Nearly a third of 10 to 40 voters are killed or frozen at once. They are the next leaders by
-/// seniority, or have any places. Soon, heights must come at half the former pace or better.
+/// seniority, or are in random positions. Soon, heights must come at half the former pace or
+/// better.
 ///
 /// # Errors
 /// A description of the problem, if the run does not go on or end as it should.
@@ -73,7 +75,8 @@ fn fail_together(n: usize, seed: u64) -> Result<(), String> {
     verdict(&network, 0, seed)
 }
 
-/// Runs the network on, and returns the number of heights that a node certifies between two times.
+/// Keeps the network running, and returns the number of heights that a node certifies between two
+/// times.
 fn heights_between(network: &mut Simulation<Bookkeeper>, node: usize, from: Time, to: Time) -> u64 {
     network.run(from);
     let before = network.protocol(node).certified();
@@ -87,7 +90,8 @@ fn well_connected(n: usize, rng: &mut KeyedRng) -> Vec<(usize, usize)> {
     for _ in 0..5 {
         let places = rng.permutation(n as u32);
         for (a, b) in some_graph(n, rng) {
-            let (a, b) = (places[a] as usize, places[b] as usize);
+            let a = places[a] as usize;
+            let b = places[b] as usize;
             edges.insert((a.min(b), a.max(b)));
         }
     }

@@ -22,7 +22,7 @@ def is_private() -> bool:
 
 
 def make_noise_secret() -> None:
-    """Whoever knows the seed of the noise can subtract it. Each module of Opacus has its own name for the function."""
+    """Anyone who knows the noise's seed can subtract it. Each Opacus module has its own reference to the function."""
     for name, module in list(sys.modules.items()):
         generate = vars(module).get("_generate_noise") if name.startswith("opacus.") and module else None
         if generate and not hasattr(generate, "is_secret"):

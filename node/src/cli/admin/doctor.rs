@@ -258,7 +258,7 @@ async fn local_network(heard: &mut BTreeSet<IpAddr>) -> Finding {
     }
     Ok(match (found.open.len(), found.private.len()) {
         (0, 0) => "multicast works; no run was found here".into(),
-        (0, nodes) => format!("multicast works; nodes of runs by invitation: {nodes}"),
+        (0, nodes) => format!("multicast works; nodes of invitation-only runs: {nodes}"),
         (runs, _) => {
             format!("multicast works; open runs found: {runs} (`rumormill join` lists them)")
         }

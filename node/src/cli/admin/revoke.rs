@@ -23,14 +23,15 @@ use crate::storage::{revoked, run_key};
 /// Withdraw tickets of your run, so that nobody joins with them any more. Members stay
 #[derive(Clone, Debug, clap::Args)]
 pub(crate) struct WithdrawArgs {
-    /// The ticket [default: all that `share` and `invite` have printed here, and the invitation in all copies of the run file]
+    /// The ticket [default: all that `share` and `invite` have printed here, and the invitation in
+    /// all copies of the run file]
     ticket: Option<String>,
     #[command(flatten)]
     run: OwnRun,
 }
 
-/// Remove a member from your run. Its records no longer count, and the others no longer talk to it. All tickets so far are
-/// withdrawn, so that it cannot come back
+/// Remove a member from your run. Its records no longer count, and the others no longer talk to it.
+/// All tickets so far are withdrawn, so that it cannot come back
 #[derive(Clone, Debug, clap::Args)]
 pub(crate) struct RemoveArgs {
     /// Its name as `rumormill peers` shows it, or the end of its peer id
@@ -80,7 +81,8 @@ impl Creator {
         Ok(Creator { run, keys, directory, run_file: path.clone(), invitation })
     }
 
-    /// The keys of all tickets so far, of the run file's invitation, and of the one with which the node was started.
+    /// The keys of all tickets so far, of the run file's invitation, and of the one with which the
+    /// node was started.
     fn tickets(&self) -> Result<Vec<NodeId>> {
         let mut keys = revoked::tickets(&self.directory);
         keys.extend(self.invitation);
@@ -105,7 +107,7 @@ impl Creator {
         }
     }
 
-    /// How further members get in.
+    /// Tells the user how new members can still join.
     fn new_ways_in(&self) -> String {
         let path = self.run_file.display();
         let copy = match self.invitation {
@@ -168,7 +170,7 @@ pub(crate) fn remove(args: &RemoveArgs) -> Result<u8> {
     // Nothing says which tickets the member has seen.
     let keys = [vec![member], creator.tickets()?].concat();
     say!(
-        "{} is removed {}, and keeps the model so far. The other members stay, but no ticket so far lets anybody join; {}",
+        "{} is removed {}, and keeps the model so far. The other members stay, but all earlier tickets are now invalid; {}",
         name_of(&member),
         creator.revoke(&keys)?,
         creator.new_ways_in()

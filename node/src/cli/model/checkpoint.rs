@@ -26,7 +26,7 @@ pub(crate) struct CheckpointArgs {
     /// File to write, instead of the one in the data directory
     #[arg(long, value_name = "FILE")]
     pub out: Option<PathBuf>,
-    /// Let --out replace a file that is no earlier checkpoint, or that is the last copy of its
+    /// Let --out replace a file that is not an earlier checkpoint, or that is the last copy of its
     /// model
     #[arg(long, requires = "out")]
     pub force: bool,

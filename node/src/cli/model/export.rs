@@ -47,7 +47,7 @@ pub(crate) struct ExportArgs {
     /// File to write; for a language model, a new folder (default: model.safetensors or model.onnx)
     #[arg(long, value_name = "PATH")]
     out: Option<PathBuf>,
-    /// Replace a file that is no earlier export, or that is the last copy of its model
+    /// Replace a file that is not an earlier export, or that is the last copy of its model
     #[arg(long)]
     force: bool,
 }

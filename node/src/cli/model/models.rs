@@ -54,7 +54,7 @@ pub(crate) fn kept_by_name(name: &str) -> Result<KeptModel> {
     found.with_context(|| format!("there is no model {name:?}; `rumormill models` lists them"))
 }
 
-/// Tells the user that a command takes this model.
+/// Tells the user that a command uses this model.
 pub(crate) fn announce_kept(kept: &KeptModel) {
     say!("using the model {:?} ({})", kept.name(), description(kept));
 }

@@ -80,7 +80,7 @@ fn list() -> Result<u8> {
     let found = runtime()?.block_on(runs_nearby())?;
     if !found.private.is_empty() {
         say!(
-            "nodes of runs by invitation: {}; to join one, ask its creator for a ticket, and use `rumormill join TICKET`",
+            "nodes of invitation-only runs: {}; to join one, ask its creator for a ticket, and use `rumormill join TICKET`",
             found.private.len()
         );
     } else if found.open.is_empty() {

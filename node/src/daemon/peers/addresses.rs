@@ -1,5 +1,5 @@
-//! How the nodes of a run find each other without Kademlia, which would tell anybody who takes part.
-//! They ask their neighbors for addresses.
+//! How the nodes of a run find each other without Kademlia, which would tell anybody who takes
+//! part. They ask their neighbors for addresses.
 
 use libp2p::Multiaddr;
 use rumormill::base::id::NodeId;
@@ -15,9 +15,11 @@ const NODES_MAX: usize = 64;
 const ADDRESSES_MAX: usize = 8;
 
 impl Peers {
-    /// The addresses of the run's nodes, as far as this node knows them. With a graph, they are those of the `asker`'s neighbors.
+    /// The addresses of the run's nodes, as far as this node knows them. With a graph, they are
+    /// those of the `asker`'s neighbors.
     ///
-    /// Each asker gets another order. Otherwise all would have the same few neighbors, and lose them together.
+    /// Each asker gets a different order. Otherwise all would have the same few neighbors, and lose
+    /// them together.
     pub(crate) fn member_addresses(&self, protocol: &Protocol, asker: &NodeId) -> Response {
         let is_meant = |node: &NodeId| match &protocol.manifest().graph {
             Some(graph) => graph.share(asker, node).is_some() && self.admits(protocol, node),
@@ -36,7 +38,8 @@ impl Peers {
         Response::Addresses(nodes)
     }
 
-    /// Asks the neighbors where other members are, while this node has fewer than `target` links, or lacks one of its graph.
+    /// Asks the neighbors where other members are, while this node has fewer than `target` links,
+    /// or lacks one of its graph.
     pub(super) fn ask_addresses(
         &mut self,
         protocol: &Protocol,
@@ -44,9 +47,10 @@ impl Peers {
         target: usize,
     ) {
         let run = protocol.manifest();
-        let members = match protocol.is_started() {
-            true => protocol.state().roster().members(),
-            false => run.founders.count(),
+        let members = if protocol.is_started() {
+            protocol.state().roster().members()
+        } else {
+            run.founders.count()
         };
         let lacks_links = self.links.len() < target.min(members.saturating_sub(1));
         let asked: Vec<NodeId> = match run.graph {
@@ -60,7 +64,7 @@ impl Peers {
         }
     }
 
-    /// Takes an answer to [`Peers::ask_addresses`]. Returns whether it is one.
+    /// Handles a response to [`Peers::ask_addresses`]. Returns `false` for any other.
     pub(crate) fn on_addresses(
         &mut self,
         protocol: &Protocol,
@@ -87,7 +91,7 @@ impl Peers {
                 .into_iter()
                 .take(ADDRESSES_MAX)
                 .filter_map(|bytes| Multiaddr::try_from(bytes).ok());
-            if let Some(peer) = peer_of(node).filter(|_| is_wanted) {
+            if is_wanted && let Some(peer) = peer_of(node) {
                 self.on_discovered(protocol, network, peer, addresses.collect());
             }
         }

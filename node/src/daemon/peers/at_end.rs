@@ -1,6 +1,6 @@
 //! Which members were there at the end of a run, and which may lack its model.
 //!
-//! In a large run, most members are no neighbors, and slow ones have no recent records. So a node
+//! In a large run, most members are not neighbors, and slow ones have no recent records. So a node
 //! that has finished exchanges its list with each neighbor. The lists only serve a message to the
 //! user, so they have no signatures.
 
@@ -40,9 +40,8 @@ impl AtEnd {
         if !(protocol.is_finished() || has_scripts && state.stage().is_paused()) {
             return self.seen.clear();
         }
-        let has_worked = |origin: Origin| match has_scripts {
-            true => state.was_present(origin),
-            false => state.has_worked_lately(origin),
+        let has_worked = |origin: Origin| {
+            if has_scripts { state.was_present(origin) } else { state.has_worked_lately(origin) }
         };
         let workers = state.roster().ids().filter(|(origin, _)| has_worked(*origin));
         self.seen.extend(workers.map(|(_, id)| *id).chain([protocol.id()]));
@@ -58,7 +57,8 @@ impl AtEnd {
         }
     }
 
-    /// The places of the members that have a link to this node or to its neighbors, or have finished.
+    /// The places of the members that have a link to this node or to its neighbors, or have
+    /// finished.
     fn present(&self, protocol: &Protocol) -> Vec<u16> {
         let neighbors = protocol.neighbors().greeted().map(|(node, _)| node);
         let all: BTreeSet<&NodeId> = neighbors.chain(&self.named).chain(&self.finished).collect();
@@ -86,7 +86,7 @@ impl AtEnd {
         Response::Present(self.present(protocol))
     }
 
-    /// Takes a neighbor's answer. Returns whether it is one to this node's list.
+    /// Handles a neighbor's response to this node's list. Returns `false` for any other.
     pub(crate) fn on_answer(
         &mut self,
         protocol: &Protocol,
@@ -125,7 +125,7 @@ impl AtEnd {
             let neighbors = protocol.neighbors();
             let late = neighbors.greeted().filter(|(_, theirs)| *theirs < protocol.certified());
             behind.extend(late.map(|(member, _)| member));
-            // One that this node has lost may have had other neighbors.
+            // A member that this node has lost may have had other neighbors.
             behind.extend(neighbors.cut_off().filter(|member| !self.named.contains(member)));
         }
         let was_there = |id: &NodeId| self.seen.contains(id) || self.named.contains(id);

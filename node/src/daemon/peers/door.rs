@@ -22,20 +22,21 @@ pub(crate) struct Door {
     pub(super) admitted: BTreeMap<NodeId, (NodeId, Terms)>,
     /// Peers that have not yet.
     pub(super) waiting: BTreeSet<NodeId>,
-    /// The request with which this node has last shown its ticket to each peer, and how often it has.
+    /// The request with which this node has last shown its ticket to each peer, and how often it
+    /// has.
     pub(super) shown: BTreeMap<NodeId, (RequestId, u32)>,
     /// Why peers do not admit this node, if they have said so.
     pub(super) refusals: BTreeMap<NodeId, Refusal>,
-    /// The questions to peers with another run's ticket, which run that is.
+    /// The pending manifest requests to peers that have shown another run's ticket.
     pub(super) inquiries: BTreeMap<NodeId, RequestId>,
 }
 
 impl Door {
     /// The node with the run's key makes a ticket of its own, which no withdrawal names.
     pub(crate) fn new(inviter: Option<NodeId>, config: &Config) -> Door {
-        let own =
+        let new_ticket =
             |key| Guest::new(&ANY_RUN, key, Keys::from_seed(&random_bytes()), Terms::lasting(1));
-        let guest = config.run_key.as_ref().map(own).or_else(|| config.guest.clone());
+        let guest = config.run_key.as_ref().map(new_ticket).or_else(|| config.guest.clone());
         Door { inviter, guest, ..Door::default() }
     }
 

@@ -26,12 +26,14 @@ impl Peers {
     /// Asks a peer that has shown the ticket of another run for its manifest. A run that continues
     /// this one answers, because it knows this node's key.
     pub(super) fn ask_which_run(&mut self, network: &mut Network, node: NodeId) {
-        if let Some(peer) = peer_of(node).filter(|_| !self.door.inquiries.contains_key(&node)) {
+        if !self.door.inquiries.contains_key(&node)
+            && let Some(peer) = peer_of(node)
+        {
             self.door.inquiries.insert(node, network.request(peer, Request::Manifest.encode()));
         }
     }
 
-    /// Takes an answer to [`Peers::ask_which_run`]. Returns whether it is one.
+    /// Handles a response to [`Peers::ask_which_run`]. Returns `false` for any other.
     pub(crate) fn on_which_run(
         &mut self,
         protocol: &Protocol,
@@ -52,7 +54,7 @@ impl Peers {
             Some(Ok(Response::Private)) => {
                 if self.note_other_run(node) {
                     let text = format!(
-                        "peer {} takes part in another run, which is by invitation: every `rumormill init` makes a new \
+                        "peer {} takes part in another run, which is invitation-only: every `rumormill init` makes a new \
                          run; use one run.toml on all nodes, or a ticket",
                         name_of(&node)
                     );
@@ -180,7 +182,8 @@ impl Peers {
     }
 }
 
-/// Logs that a peer takes part in another run. That is an error only if the user has named the peer.
+/// Logs that a peer takes part in another run. That is an error only if the user has named the
+/// peer.
 fn tell(network: &Network, node: &NodeId, text: &str) {
     if peer_of(*node).is_some_and(|peer| network.is_named(peer)) {
         error!("{text}");

@@ -68,7 +68,8 @@ impl Peers {
             || self.is_known(protocol, node)
     }
 
-    /// Whether a peer is a member of this run or of the one before, or has shown a ticket that counts.
+    /// Whether a peer is a member of this run or of the one before, or has shown a ticket that
+    /// counts.
     pub(crate) fn is_known(&self, protocol: &Protocol, node: &NodeId) -> bool {
         is_member(protocol, node)
             || self.door.admitted.get(node).is_some_and(|(ticket, terms)| {
@@ -181,7 +182,7 @@ impl Peers {
             }
             return Response::Nothing;
         };
-        // A visitor that is no member shows its ticket next.
+        // A visitor that is not a member shows its ticket next.
         if !self.admits(protocol, &node) && !pass.is_of_member() {
             match refusal {
                 Refusal::Foreign => self.ask_which_run(network, node),
@@ -191,9 +192,10 @@ impl Peers {
         Response::Refused(refusal)
     }
 
-    /// Why a peer's pass does not admit it, unless it does.
+    /// Why a peer's pass is refused, or `None` if it admits the peer.
     fn check(&self, protocol: &Protocol, node: &NodeId, pass: &Pass) -> Option<Refusal> {
-        let (rules, key) = (protocol.rules(), pass.ticket.key);
+        let rules = protocol.rules();
+        let key = pass.ticket.key;
         if self.is_revoked(protocol, node) && !self.admits(protocol, node) {
             return Some(Refusal::Removed);
         }
@@ -222,7 +224,7 @@ impl Peers {
         }
     }
 
-    /// Takes a peer's answer to this node's ticket. Returns whether it is one.
+    /// Handles a peer's response to this node's ticket. Returns `false` for any other.
     pub(crate) fn on_shown(
         &mut self,
         protocol: &Protocol,
@@ -260,7 +262,8 @@ pub(crate) fn invited_members(
     protocol: &Protocol,
     is_revoked: impl Fn(&NodeId) -> bool,
 ) -> Vec<NodeId> {
-    let (roster, voters) = (protocol.state().roster(), protocol.state().voters());
+    let roster = protocol.state().roster();
+    let voters = protocol.state().voters();
     let invited = roster.ids().filter(|(origin, _)| voters.is_candidate(*origin));
     let all: BTreeSet<&NodeId> =
         invited.map(|(_, id)| id).chain(&protocol.manifest().earlier_members).collect();

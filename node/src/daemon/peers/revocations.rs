@@ -1,7 +1,7 @@
 //! The tickets and members that the run's creator has revoked.
 //!
 //! Decisions spread them. But none is made before a run's start, after its end, or while it lacks
-//! voters. So neighbors also tell each other those that no decision has yet.
+//! voters. So neighbors also tell each other the revocations that are not certified yet.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
@@ -39,7 +39,7 @@ struct Told {
 }
 
 impl Revocations {
-    /// Takes those of the data directory.
+    /// Adds the revocations from the data directory.
     pub(crate) fn set(&mut self, all: &[Revocation]) {
         self.known = all.iter().map(|revocation| (revocation.key, *revocation)).collect();
     }
@@ -49,7 +49,7 @@ impl Revocations {
         self.known.contains_key(key)
     }
 
-    /// Those of a neighbor's revocations that are new here, and signed by the run's key.
+    /// The revocations from a neighbor that are new here, and signed by the run's key.
     pub(crate) fn news(&self, protocol: &Protocol, mut heard: Vec<Revocation>) -> Vec<Revocation> {
         let rules = protocol.rules();
         let is_signed = |revocation: &Revocation| {
@@ -61,7 +61,7 @@ impl Revocations {
         heard
     }
 
-    /// Tells each neighbor those that are not certified, unless it was told before.
+    /// Sends each neighbor the uncertified revocations that it has not been sent yet.
     pub(crate) fn spread(
         &mut self,
         protocol: &Protocol,
@@ -70,7 +70,7 @@ impl Revocations {
     ) {
         let voters = protocol.state().voters();
         let open: Vec<&Revocation> =
-            self.known.values().filter(|own| !voters.is_revoked(&own.key)).collect();
+            self.known.values().filter(|revocation| !voters.is_revoked(&revocation.key)).collect();
         self.told.retain(|node, _| links.contains_key(node));
         if open.is_empty() || self.pause_until.is_some_and(|until| Instant::now() < until) {
             return;
@@ -79,8 +79,9 @@ impl Revocations {
         for (node, _) in protocol.neighbors().greeted() {
             let Some(peer) = links.get(node) else { continue };
             let told = self.told.entry(*node).or_default();
-            let news = open.iter().filter(|own| !told.keys.contains(&own.key));
-            let news: Vec<Revocation> = news.take(SENT_MAX).map(|own| **own).collect();
+            let news = open.iter().filter(|revocation| !told.keys.contains(&revocation.key));
+            let news: Vec<Revocation> =
+                news.take(SENT_MAX).map(|revocation| **revocation).collect();
             if !news.is_empty() && told.request.is_none() {
                 let keys = news.iter().map(|revocation| revocation.key).collect();
                 told.request =
@@ -89,7 +90,7 @@ impl Revocations {
         }
     }
 
-    /// Takes a neighbor's answer. Returns whether it is one to [`Revocations::spread`].
+    /// Handles a response to [`Revocations::spread`]. Returns `false` for any other.
     pub(crate) fn on_answer(&mut self, from: NodeId, id: RequestId, answer: Option<&[u8]>) -> bool {
         let Some(told) = self.told.get_mut(&from) else { return false };
         let Some((_, keys)) = told.request.take_if(|(request, _)| *request == id) else {

@@ -90,7 +90,7 @@ pub(crate) struct Peers {
     pub(crate) refused: BTreeMap<NodeId, Instant>,
     /// Peers that were found and then dialed.
     sought: BTreeSet<PeerId>,
-    /// Those of them whose last dial has failed. Others are sought in their places meanwhile.
+    /// The sought peers whose last dial has failed. Meanwhile, the node looks for others.
     pub(super) unanswering: BTreeSet<PeerId>,
     /// Last addresses of the run's nodes; `None` without a data directory.
     pub(crate) book: Option<AddressBook>,
@@ -176,7 +176,7 @@ impl Peers {
         self.seek_at = self.seek_at.min(Instant::now() + SEEK_SOON);
     }
 
-    /// The number of peers that were sought, and are there or may be.
+    /// The number of peers that were sought, and whose last dial has not failed.
     fn sought_len(&self) -> usize {
         self.sought.difference(&self.unanswering).count()
     }

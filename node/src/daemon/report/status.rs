@@ -39,9 +39,10 @@ pub struct Status {
     pub members: usize,
     /// Members that decide which records count, by standing.
     pub voters: Vec<String>,
-    /// The number of these voters that this node hears, directly or through others. It counts itself.
+    /// The number of these voters that this node hears, directly or through others. It counts
+    /// itself.
     pub voters_heard: usize,
-    /// The number of them that a decision needs.
+    /// The number of voters that a decision needs.
     pub voters_needed: usize,
     /// Maximum number of these voters that may be faulty.
     pub tolerated: usize,

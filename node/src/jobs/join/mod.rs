@@ -70,7 +70,8 @@ impl Join {
 
     /// The plan of the run: the one that this machine has kept, or the inviting node's.
     fn plan(&mut self, remote: &Remote) -> Result<Launch> {
-        let (args, destination) = (&self.args, &mut self.destination);
+        let args = &self.args;
+        let destination = &mut self.destination;
         let run = destination.ticket.as_ref().map(TicketLine::run);
         remote.reach(Step::Fetching);
         let mut plan = match kept(run.as_deref(), &args.options)? {
@@ -78,7 +79,7 @@ impl Join {
                 destination.directory = Some(plan.directory.clone());
                 // After `continue`, the run has another key, and admits this member by its own.
                 let is_continued = run != Some(plan.file.run.ticket_id().short());
-                if let Some(ticket) = destination.ticket.as_mut().filter(|_| is_continued) {
+                if is_continued && let Some(ticket) = &mut destination.ticket {
                     ticket.secret = None;
                 }
                 fetch::newest(plan, destination)?

@@ -19,8 +19,9 @@ pub(crate) struct ShareArgs {
     /// Number of nodes with which a new run starts, including this one [default: 2; 1 with --admission invited, unless members have own rows or get the code]
     #[arg(long, value_parser = clap::value_parser!(u16).range(1..=128))]
     pub members: Option<u16>,
-    /// Nodes that may join a new run: invited (friends with the ticket or the run file; others learn nothing about the run), open
-    /// (all, but the others get no vote, and join only after the start) [default: invited]
+    /// Nodes that may join a new run: invited (friends with the ticket or the run file; others
+    /// learn nothing about the run), open (all, but the others get no vote, and join only after the
+    /// start) [default: invited]
     #[arg(long, value_parser = admission)]
     pub admission: Option<Admission>,
     /// Number of friends that may join with this line
@@ -43,8 +44,8 @@ pub(crate) struct ShareArgs {
     /// With --with-code: do not send this file or folder; may be given several times
     #[arg(long, value_name = "PATH", requires = "with_code")]
     pub exclude: Vec<PathBuf>,
-    /// With --with-code: what looks like a key or a token in this file or folder is none, and may
-    /// be sent; may be given several times
+    /// With --with-code: what looks like a key or a token in this file or folder is not a secret,
+    /// and may be sent; may be given several times
     #[arg(long, value_name = "PATH", requires = "with_code")]
     pub not_secret: Vec<PathBuf>,
     /// Connect to friends on other networks through relays of the public IPFS network. Strangers there learn this machine's addresses and its

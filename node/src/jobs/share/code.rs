@@ -142,7 +142,7 @@ impl Offer {
     }
 }
 
-/// What a listing calls some paths of the user.
+/// The names that a listing uses for the paths that the user has given.
 fn names_in(choice: &Choice, paths: &[PathBuf]) -> Result<Vec<String>> {
     let name = |path: &PathBuf| {
         let name = if path.symlink_metadata().is_ok() { choice.name_of(path) } else { None };

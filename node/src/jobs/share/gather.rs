@@ -42,7 +42,7 @@ pub(super) struct Gathering {
     pub(super) members: u16,
     /// The run's public key.
     pub(super) key: NodeId,
-    /// Whether the run will be by invitation. Its founders need a ticket anyway.
+    /// Whether the run will be invitation-only. Its founders need a ticket anyway.
     pub(super) is_private: bool,
     /// The connected friends that may take part, and their summaries.
     pub(super) friends: BTreeMap<PeerId, Option<Summary>>,
@@ -53,7 +53,7 @@ impl Gathering {
         (self.members - 1).saturating_sub(self.friends.values().flatten().count() as u16)
     }
 
-    /// What a friend seems to write otherwise than the founders that are there.
+    /// How a friend's data seem to differ from those of the founders that are present.
     fn mismatch(&self, peer: PeerId, summary: &Summary) -> Option<String> {
         let creators = self.rows.founders.iter().map(|creator| Founder {
             name: "the run's creator".into(),

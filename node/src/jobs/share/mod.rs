@@ -273,8 +273,8 @@ fn gather(
     remote: &Remote,
 ) -> Result<Option<FoundersRows>> {
     let rows = with_earlier_model(&init.run).own_rows()?;
-    let (run, is_private) =
-        (Manifest::ticket_id_of(&key.node_id()), init.admission != Some(Admission::Open));
+    let run = Manifest::ticket_id_of(&key.node_id());
+    let is_private = init.admission != Some(Admission::Open);
     let directory = directory_or_default(args.options.data_dir.as_deref(), &run.short())?;
     ensure!(
         !directory.join("run.toml").exists(),

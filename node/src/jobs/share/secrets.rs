@@ -31,7 +31,7 @@ pub(super) fn check_files(root: &Path, listing: &Listing, harmless: &[String]) -
     let if_harmless = if found.values().all(Secret::is_of_rumormill) {
         ""
     } else {
-        "; if it is no secret, --not-secret PATH sends the file"
+        "; if it is not a secret, --not-secret PATH sends the file"
     };
     bail!(
         "nothing was shared, because {}. Move each secret into an environment variable, or leave \

@@ -46,7 +46,8 @@ pub(super) fn visitor(identity: &Identity, config: NetworkConfig) -> Result<Netw
 pub(crate) struct Visit {
     pub(super) network: Network,
     me: NodeId,
-    /// What may admit this node. It shows the first one that the host has not refused.
+    /// The credentials that may admit this node. It shows the first one that the host has not
+    /// refused.
     guests: VecDeque<Guest>,
     addresses: Vec<Multiaddr>,
     /// The peer at the end of these addresses, once it is known. A relay on the way may be a node of another run.

@@ -23,7 +23,7 @@ const RUNS_MAX: usize = 64;
 pub(crate) struct Nearby {
     /// The open runs, each with the address of one of its nodes.
     pub(crate) open: Vec<(Manifest, Multiaddr)>,
-    /// The nodes of runs by invitation. They tell nothing about their runs.
+    /// The nodes of invitation-only runs. They reveal nothing about their runs.
     pub(crate) private: BTreeSet<PeerId>,
 }
 

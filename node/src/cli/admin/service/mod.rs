@@ -138,7 +138,7 @@ fn install(service: &Service, job: &ServiceJob) -> Result<()> {
     let (definition, job_file) = (service.definition_file()?, service.job_file()?);
     ensure!(
         !definition.exists() || job_file.exists(),
-        "{} exists, and `service install` has not written it; move it away, or choose another --name",
+        "{} exists, and `service install` did not write it; move it away, or choose another --name",
         definition.display()
     );
     let text = service.definition(job)?;

@@ -51,7 +51,7 @@ pub(crate) struct PredictArgs {
     /// File to write, instead of stdout
     #[arg(long, value_name = "FILE")]
     pub(super) out: Option<PathBuf>,
-    /// Let --out replace a file that has no earlier predictions. An input is never replaced
+    /// Let --out replace a file that does not hold earlier predictions. An input is never replaced
     #[arg(long, requires = "out")]
     pub(super) force: bool,
 }
