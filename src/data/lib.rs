@@ -199,8 +199,8 @@ pub struct TableHead {
     /// Whether the indices of a LIBSVM file start at 0.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub from_zero: bool,
-    /// Whether mistakes in the table were mended or refused. Models and runs of releases up to 0.8.0
-    /// lack this mark, and their tables are read [literally](cells::Columns::is_literal).
+    /// Whether mistakes in the table were mended or refused. Models and runs of releases up to
+    /// 0.8.0 lack this mark, and their tables are read [literally](cells::Columns::is_literal).
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_mended: bool,
     /// Whether the first column was left out as row numbers or identifiers.
@@ -244,6 +244,29 @@ impl TableHead {
         (names.is_empty() || names.len() == columns)
             && (kinds.is_empty()
                 || kinds.iter().map(kind::Kind::features).sum::<usize>() == features)
+    }
+
+    /// For each of the model's `features`, the numbers that stand for a missing value. `None` if no
+    /// column of numbers has a [`Code`] for one. A code that is a word adds no number.
+    pub fn missing_values(&self, features: usize) -> Option<Vec<Vec<f64>>> {
+        let columns = if self.kinds.is_empty() { features } else { self.kinds.len() };
+        let mut by_feature = Vec::new();
+        let mut has_codes = false;
+        for place in 0..columns {
+            let kind = self.kinds.get(place).unwrap_or(&kind::Kind::Number);
+            let name = self.names.get(place).filter(|name| !name.is_empty());
+            let key = name.cloned().unwrap_or_else(|| (place + 1).to_string());
+            let mut numbers = Vec::new();
+            for code in &self.codes {
+                let is_of_column = code.column.as_ref().is_none_or(|column| *column == key);
+                if code.is_missing && is_of_column && *kind == kind::Kind::Number {
+                    has_codes = true;
+                    numbers.extend(code.value.parse::<f64>().ok().filter(|code| code.is_finite()));
+                }
+            }
+            by_feature.extend(std::iter::repeat_n(numbers, kind.features()));
+        }
+        has_codes.then_some(by_feature)
     }
 
     /// The names of the features. A column of words has several. Empty if the columns have no names.

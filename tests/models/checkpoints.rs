@@ -354,6 +354,58 @@ fn the_python_in_the_manual_reproduces_the_accuracy() {
     assert!((found - accuracy).abs() < 0.003, "{found} with ONNX, {accuracy} here");
 }
 
+/// ONNX Runtime and the program of the manual read codes and empty cells as `predict` does.
+#[test]
+#[ignore = "tools: needs Python"]
+fn an_exported_model_knows_the_codes_for_missing_values() {
+    // Seconds since 1970 need an input of 64 bits.
+    for (first_time, element) in [(0, "float32"), (1_700_000_000, "float64")] {
+        let folder = folder();
+        let path = |name: &str| text(&folder.path().join(name)).to_owned();
+        let mut table = String::from("weight,level,time,kind\n");
+        for row in 0..300 {
+            let number = 50 + row * 37 % 41;
+            let weight = match row % 13 {
+                0 => "-999".into(),
+                1 => "999.9".into(),
+                2 => String::new(),
+                _ => number.to_string(),
+            };
+            // Here, -999 is a number like any other, and -1 is the code.
+            let level = if row % 7 == 0 { -1 } else { row * 11 % 20 * 200 - 1999 };
+            let time = first_time + row * 17 % 50;
+            let kind = if number > 70 { "heavy" } else { "light" };
+            table += &format!("{weight},{level},{time},{kind}\n");
+        }
+        let data = path("held.csv");
+        fs::write(&data, table).unwrap();
+        let model = path("model");
+        let train = ["local", "--nodes", "2", "--model", "mlp:8", "--rounds", "20"];
+        let codes = ["--missing-values", "level=-1,weight=999.9"];
+        let ended = run(&[&train[..], &codes, &["--data", &data, "--export", &model]].concat());
+        assert_eq!(ended.code, 0, "{ended:#?}");
+        let out = path("predicted.csv");
+        let ended = run(&["predict", "--model", &model, "--data", &data, "--out", &out]);
+        assert_eq!(ended.code, 0, "{ended:#?}");
+
+        let manual = concat!(env!("CARGO_MANIFEST_DIR"), "/docs/guides/own-data.md");
+        let manual = fs::read_to_string(manual).unwrap();
+        let program = manual.split("```python\n").nth(1).unwrap().split("```").next().unwrap();
+        let comparison = format!(
+            "import onnxruntime\n\
+            assert json.loads(about['missing_values']) == [[999.9, -999], [-1], []]\n\
+            cells = np.array([[cell or 'nan' for cell in row[:-1]] for row in rows], np.{element})\n\
+            scores, = onnxruntime.InferenceSession('model/model.onnx').run(None, {{'rows': cells}})\n\
+            assert np.allclose(scores, np.exp(x) / np.exp(x).sum(1, keepdims=True), atol=1e-4)\n\
+            predicted = list(csv.DictReader(open('predicted.csv')))\n\
+            assert np.allclose(scores.max(1), [float(row['probability']) for row in predicted], atol=1e-3)\n\
+            print('the same')"
+        );
+        let said = python(&format!("{program}{comparison}"), folder.path());
+        assert!(said.trim().ends_with("the same"), "{said}");
+    }
+}
+
 /// scikit-learn's `LinearRegression` finds the plane, so R² is nearly 1.
 #[test]
 fn numbers_are_learned_and_predicted() {

@@ -74,6 +74,9 @@ fn metadata(
     let mut metadata: BTreeMap<String, String> =
         metadata.map(|(key, value)| (key.to_owned(), value)).into();
     metadata.extend(origin.metadata(state));
+    if let Some(codes) = dataset.head.missing_values(dataset.features) {
+        metadata.insert("missing_values".into(), serde_json::to_string(&codes)?);
+    }
     // Otherwise each column is a feature.
     if !dataset.head.kinds.is_empty() {
         metadata.insert("features".into(), serde_json::to_string(&dataset.head.features())?);

@@ -7,6 +7,9 @@
 //! The input has 32 bits per number, or 64 if a column needs them, as seconds since 1970 do. A column of words is several
 //! numbers; the metadata `features` name them.
 //!
+//! If the training rows had codes for missing values, such as -999, the graph takes these and NaN
+//! for the mean of their column.
+//!
 //! The messages are the part of `onnx.proto` (ONNX 1.8, operators of version 13) that these models need.
 
 use ndarray::{ArrayD, Axis, IxDyn, concatenate};
@@ -151,10 +154,19 @@ impl GraphProto {
             Some(node) => node.outputs[0].clone(),
             None => "rows".into(),
         };
-        let inputs = [before].into_iter().chain(constants.iter().map(|&name| name.into()));
+        self.add(operator, &[&[before.as_str()], constants].concat(), attributes);
+    }
+
+    /// Adds a node with these inputs. Returns the name of its output.
+    fn add(&mut self, operator: &str, inputs: &[&str], attributes: Vec<Attribute>) -> String {
         let output = format!("value{}", self.nodes.len());
-        let (inputs, outputs) = (inputs.collect(), vec![output]);
-        self.nodes.push(NodeProto { inputs, outputs, operator: operator.into(), attributes });
+        self.nodes.push(NodeProto {
+            inputs: inputs.iter().map(|&name| name.into()).collect(),
+            outputs: vec![output.clone()],
+            operator: operator.into(),
+            attributes,
+        });
+        output
     }
 
     fn keep(&mut self, name: &str, values: &ArrayD<f32>) {
@@ -191,6 +203,26 @@ impl GraphProto {
         }
     }
 
+    /// Sets the scaled features to 0, their mean, where the input is NaN or one of their `codes`.
+    fn fill_missing(&mut self, codes: &[Vec<f64>], is_wide: bool) {
+        let scaled = self.nodes.last().expect("rows are scaled").outputs[0].clone();
+        let mut is_missing = self.add("IsNaN", &[&scaled], Vec::new());
+        for index in 0..codes.iter().map(Vec::len).max().unwrap_or(0) {
+            let name = format!("codes{index}");
+            // A feature with fewer codes gets NaN, which equals nothing.
+            let row = codes.iter().map(|codes| codes.get(index).copied().unwrap_or(f64::NAN));
+            if is_wide {
+                self.keep_wide(&name, row);
+            } else {
+                self.keep_row(&name, row);
+            }
+            let is_code = self.add("Equal", &["rows", &name], Vec::new());
+            is_missing = self.add("Or", &[&is_missing, &is_code], Vec::new());
+        }
+        self.keep_row("scaled_mean", [0.0].into_iter());
+        self.add("Where", &[&is_missing, "scaled_mean", &scaled], Vec::new());
+    }
+
     /// Keeps a number of 64 bits per column.
     fn keep_wide(&mut self, name: &str, values: impl Iterator<Item = f64>) {
         let bytes: Vec<u8> = values.flat_map(f64::to_le_bytes).collect();
@@ -225,6 +257,9 @@ pub(super) fn encode(
     let element = if is_wide(dataset) { DOUBLE } else { FLOAT };
     graph.inputs.push(matrix("rows", dataset.features, element));
     graph.scale_rows(dataset);
+    if let Some(codes) = dataset.head.missing_values(dataset.features) {
+        graph.fill_missing(&codes, is_wide(dataset));
+    }
     let weights: Vec<_> = tensors.iter().filter(|(name, _)| name.ends_with(".weight")).collect();
     // Logistic regression has one output, for the second class. With a first output of zero, it is a softmax.
     let is_logistic =
