@@ -267,7 +267,13 @@ impl DataFile {
             #[cfg(feature = "tables")]
             Some(FileFormat::Parquet) => {
                 let order = if columns.is_one_table { &[] } else { &self.order[..] };
-                sheet::parquet::read(&self.parts(), order, &self.notes, columns.label.is_some())
+                let intervals = if of_numbers && !columns.is_literal {
+                    sheet::parquet::Intervals::Empty
+                } else {
+                    sheet::parquet::Intervals::LeftOut
+                };
+                let has_labels = columns.label.is_some();
+                sheet::parquet::read(&self.parts(), order, &self.notes, has_labels, intervals)
             }
             Some(FileFormat::Jsonl) => sheet::json::read(&self.bytes),
             format => Sheet::of_text(&self.bytes, format == Some(FileFormat::Tsv), of_numbers),

@@ -16,6 +16,7 @@ pub(super) mod workbook;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
 use csv::StringRecord;
+use unicode_normalization::{UnicodeNormalization, is_nfc};
 
 use crate::cells::is_name_of_labels;
 use dialect::Cells;
@@ -39,6 +40,10 @@ pub(super) struct Sheet<'a> {
     pub(super) has_names: bool,
     /// The columns whose formulas have no computed values.
     pub(super) uncomputed: Vec<usize>,
+    /// The columns of Parquet's type INTERVAL. Their cells cannot be read, and are empty.
+    pub(super) intervals: Vec<usize>,
+    /// Whether its rows have Unicode's normal form C, in which `é` is one character.
+    pub(super) composes_accents: bool,
     /// What is unusual about the file, for people.
     pub(super) notes: Vec<String>,
 }
@@ -68,6 +73,8 @@ impl<'a> Sheet<'a> {
             titles: 0,
             has_names: false,
             uncomputed: Vec::new(),
+            intervals: Vec::new(),
+            composes_accents: false,
             notes,
         })
     }
@@ -83,12 +90,14 @@ impl<'a> Sheet<'a> {
             source: Source::Typed(grid),
             titles: 0,
             uncomputed: Vec::new(),
+            intervals: Vec::new(),
+            composes_accents: false,
             notes,
         }
     }
 
-    /// Leaves out titles above a table of two columns. Such a line could also be a row with an empty
-    /// cell, so it is a title only if a line of names follows.
+    /// Leaves out titles above a table of two columns. Such a line could also be a row with an
+    /// empty cell, so it is a title only if a line of names follows.
     pub(super) fn without_narrow_titles(mut self) -> Sheet<'a> {
         if self.has_names || self.rows().next().is_none_or(|first| first.len() != 2) {
             return self;
@@ -122,9 +131,10 @@ impl<'a> Sheet<'a> {
 
     /// The rows that have any content, without blanks around their cells.
     pub(super) fn rows(&self) -> Box<dyn Iterator<Item = StringRecord> + '_> {
+        let compose = |row| if self.composes_accents { composed(row) } else { row };
         match &self.source {
-            Source::Text(cells) => Box::new(cells.rows().skip(self.titles)),
-            Source::Typed(grid) => Box::new(grid.rows().skip(self.titles)),
+            Source::Text(cells) => Box::new(cells.rows().skip(self.titles).map(compose)),
+            Source::Typed(grid) => Box::new(grid.rows().skip(self.titles).map(compose)),
         }
     }
 
@@ -199,6 +209,17 @@ impl<'a> Sheet<'a> {
             }
         }
     }
+}
+
+/// A row in Unicode's normal form C.
+fn composed(row: StringRecord) -> StringRecord {
+    if row.as_slice().is_ascii() || row.iter().all(is_nfc) {
+        return row;
+    }
+    let mut composed: StringRecord =
+        row.iter().map(|cell| cell.nfc().collect::<String>()).collect();
+    composed.set_position(row.position().cloned());
+    composed
 }
 
 /// Whether a row is the first one again. A file that was joined to another one may have brought its byte order mark.

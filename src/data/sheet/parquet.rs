@@ -28,15 +28,27 @@ const NO_VALUE: &str = "__HIVE_DEFAULT_PARTITION__";
 /// The files, each with its path in their folder.
 type Parts<'a> = [(&'a Path, &'a [u8])];
 
-/// The table of these files, with `notes` about their folder, which may state the `order` of the columns. The user may have said which column `has_labels`.
+/// What becomes of columns of the type INTERVAL, which the library cannot read.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Intervals {
+    /// The table lacks them.
+    LeftOut,
+    /// They keep their names and places, with empty cells. So the user can name them.
+    Empty,
+}
+
+/// The table of these files, with `notes` about their folder, which may state the `order` of the
+/// columns. The user may have said which column `has_labels`.
 pub(crate) fn read(
     parts: &Parts<'_>,
     order: &[String],
     notes: &[String],
     has_labels: bool,
+    intervals: Intervals,
 ) -> Result<Sheet<'static>, String> {
-    let (mut grid, mut has_index) = (Grid::default(), false);
-    let intervals = rows(parts, order, &mut |mut cells, line| {
+    let mut grid = Grid::default();
+    let mut has_index = false;
+    let unread = rows(parts, order, intervals, &mut |mut cells, line| {
         has_index |= cells.extract_if(.., |(name, _)| name.starts_with(INDEX)).count() > 0;
         let columns = grid.columns(cells.iter().map(|(name, _)| name.as_str()));
         for (column, (_, field)) in columns.into_iter().zip(&cells) {
@@ -45,7 +57,7 @@ pub(crate) fn read(
         grid.end_row(line);
         Ok(true)
     })?;
-    let names = |names: BTreeSet<String>| {
+    let names = |names: &BTreeSet<String>| {
         Some(listed(names.iter().map(|name| excerpt(name)))).filter(|names| !names.is_empty())
     };
     let folders = parts
@@ -53,22 +65,22 @@ pub(crate) fn read(
         .filter(|_| !has_labels)
         .flat_map(|(path, _)| partition(path))
         .map(|(name, _)| name);
-    let folders = names(folders.collect()).map(|names| {
+    let folders = names(&folders.collect()).map(|names| {
         format!("the names of folders give the columns {names}, and --label-column can name one as the labels")
-    });
-    let intervals = names(intervals).map(|names| {
-        format!("warning: columns of the type INTERVAL are left out: {names}; write them as numbers, such as seconds")
     });
     let parts = (parts.len() > 1).then(|| format!("{} Parquet files", parts.len()));
     let index = has_index.then(|| "the index of pandas has no name, and is left out".into());
-    Ok(Sheet::of_grid(
-        grid,
-        [parts, index, folders, intervals]
-            .into_iter()
-            .flatten()
-            .chain(notes.iter().cloned())
-            .collect(),
-    ))
+    let mut all_notes: Vec<String> = [parts, index, folders].into_iter().flatten().collect();
+    if intervals == Intervals::LeftOut
+        && let Some(names) = names(&unread)
+    {
+        all_notes.push(format!("columns of the type INTERVAL are left out: {names}"));
+    }
+    all_notes.extend_from_slice(notes);
+    let mut sheet = Sheet::of_grid(grid, all_notes);
+    let first = sheet.rows().next().unwrap_or_default();
+    sheet.intervals = (0..first.len()).filter(|place| unread.contains(&first[*place])).collect();
+    Ok(sheet)
 }
 
 /// Passes each row to `take` as an object, with its number, until that returns `false`.
@@ -76,7 +88,7 @@ pub(crate) fn objects(
     parts: &Parts<'_>,
     take: &mut dyn FnMut(Object, usize) -> Result<bool, String>,
 ) -> Result<(), String> {
-    rows(parts, &[], &mut |cells, line| {
+    rows(parts, &[], Intervals::LeftOut, &mut |cells, line| {
         take(cells.into_iter().map(|(name, field)| (name, as_json(&field))).collect(), line)
     })
     .map(drop)
@@ -88,9 +100,11 @@ type Cells = Vec<(String, Field)>;
 fn rows(
     parts: &Parts<'_>,
     order: &[String],
+    intervals: Intervals,
     take: &mut dyn FnMut(Cells, usize) -> Result<bool, String>,
 ) -> Result<BTreeSet<String>, String> {
-    let (mut line, mut intervals) = (0, BTreeSet::new());
+    let mut line = 0;
+    let mut unread = BTreeSet::new();
     for (path, bytes) in parts {
         let damaged = |error| match path.as_os_str().is_empty() {
             true => format!("this Parquet file is incomplete or invalid: {error}"),
@@ -111,23 +125,30 @@ fn rows(
             }
             let about = reader.metadata().file_metadata();
             let leaves = about.schema_descr().columns().iter();
-            let unread = leaves.filter(|leaf| leaf.converted_type() == ConvertedType::INTERVAL);
-            intervals.extend(unread.filter_map(|leaf| leaf.path().parts().first().cloned()));
-            let mut fields = about.schema().get_fields().to_vec();
-            fields.retain(|field| !intervals.contains(field.name()));
-            let read = Type::group_type_builder(about.schema().name()).with_fields(fields.clone());
+            let leaves = leaves.filter(|leaf| leaf.converted_type() == ConvertedType::INTERVAL);
+            unread.extend(leaves.filter_map(|leaf| leaf.path().parts().first().cloned()));
+            let all = about.schema().get_fields();
+            let mut readable = all.to_vec();
+            readable.retain(|field| !unread.contains(field.name()));
+            let fields = if intervals == Intervals::Empty { all } else { &readable };
+            let is_unread = |place: &usize| unread.contains(fields[*place].name());
+            let empty: Vec<usize> = (0..fields.len()).filter(is_unread).collect();
             let read =
-                (!intervals.is_empty()).then(|| read.build()).transpose().map_err(damaged)?;
+                Type::group_type_builder(about.schema().name()).with_fields(readable.clone());
+            let read = (!unread.is_empty()).then(|| read.build()).transpose().map_err(damaged)?;
             check_size(line as u64 + about.num_rows().max(0) as u64, fields.len())?;
             let mut partition = partition(path);
             partition.retain(|(name, _)| fields.iter().all(|field| field.name() != name));
-            let ranks = ranks(about, order, &fields, &partition);
+            let ranks = ranks(about, order, fields, &partition);
             // The library takes times in nanoseconds, as pandas writes them, for plain numbers.
             let are_nanoseconds = Vec::from_iter(fields.iter().map(|field| {
                 matches!(field.get_basic_info().logical_type_ref(), Some(LogicalType::Timestamp(time)) if time.unit == TimeUnit::NANOS)
             }));
             for row in reader.get_row_iter(read).map_err(damaged)? {
                 let mut cells = row.map_err(damaged)?.into_columns();
+                for &place in &empty {
+                    cells.insert(place, (fields[place].name().to_owned(), Field::Null));
+                }
                 for ((_, field), _) in cells.iter_mut().zip(&are_nanoseconds).filter(|(_, is)| **is)
                 {
                     if let Field::Long(nanoseconds) = *field {
@@ -151,7 +172,7 @@ fn rows(
             break;
         }
     }
-    Ok(intervals)
+    Ok(unread)
 }
 
 /// The cells that the folders of a part give to each of its rows.

@@ -164,9 +164,10 @@ fn partitions_and_folders_that_are_left_out_are_named() {
 }
 
 #[test]
-fn a_column_of_intervals_is_left_out() {
+fn a_column_of_intervals_is_refused_unless_it_is_ignored() {
     let schema = parse_message_type(
-        "message table { required fixed_len_byte_array(12) took (INTERVAL); required double y; }",
+        "message table { required fixed_len_byte_array(12) took (INTERVAL); required double x; \
+         required double y; }",
     );
     let mut file =
         SerializedFileWriter::new(Vec::new(), Arc::new(schema.unwrap()), Arc::default()).unwrap();
@@ -174,16 +175,23 @@ fn a_column_of_intervals_is_left_out() {
     let mut column = rows.next_column().unwrap().unwrap();
     column.typed::<FixedLenByteArrayType>().write_batch(&[vec![1; 12].into()], None, None).unwrap();
     column.close().unwrap();
-    let mut column = rows.next_column().unwrap().unwrap();
-    column.typed::<DoubleType>().write_batch(&[1.5], None, None).unwrap();
-    column.close().unwrap();
+    for number in [1.5, 2.0] {
+        let mut column = rows.next_column().unwrap().unwrap();
+        column.typed::<DoubleType>().write_batch(&[number], None, None).unwrap();
+        column.close().unwrap();
+    }
     rows.close().unwrap();
     let file = DataFile::new(file.into_inner().unwrap(), None);
-    assert_eq!(table(&file.bytes).unwrap(), "y 1.5");
-    assert!(
-        file.sheet(&Columns::default(), true).unwrap().notes[0]
-            .contains("INTERVAL are left out: took")
-    );
+    let read = |columns| crate::tabular::read(&file, &columns, None);
+    let error = read(Columns::default()).unwrap_err().to_string();
+    assert!(error.starts_with("column 1 (took) has the type INTERVAL"), "{error}");
+    assert!(error.ends_with("--ignore-columns 1"), "{error}");
+    let stored = read(Columns { is_literal: true, ..Columns::default() }).unwrap();
+    assert_eq!(stored.head.names, ["x"]);
+    for column in ["1", "took"] {
+        let rest = read(Columns { ignored: vec![column.into()], ..Columns::default() }).unwrap();
+        assert_eq!((&rest.values, &rest.labels), (&stored.values, &stored.labels));
+    }
 }
 
 #[test]

@@ -2,6 +2,7 @@
 //! the rest of their column. A model keeps the codes of its training rows.
 
 use csv::StringRecord;
+use unicode_normalization::UnicodeNormalization;
 
 use super::choice::ABSENT;
 use super::{TableError, TableReader, cell, features_of};
@@ -30,12 +31,19 @@ pub(super) struct Blank {
     /// Its column, or `None` for all.
     index: Option<usize>,
     text: String,
+    /// The text in Unicode's normal form C, which the cells of a mended table have.
+    composed: String,
     number: Option<f64>,
 }
 
 impl Blank {
     fn new(index: Option<usize>, text: &str) -> Blank {
-        Blank { index, text: text.to_owned(), number: text.parse().ok() }
+        Blank {
+            index,
+            text: text.to_owned(),
+            composed: text.nfc().collect(),
+            number: text.parse().ok(),
+        }
     }
 
     fn is(&self, index: usize, cell: &str) -> bool {
@@ -45,8 +53,8 @@ impl Blank {
                 .iter()
                 .any(|mark| kind::number(cell, *mark).is_some_and(|(number, _)| number == code)),
         };
-        self.index.is_none_or(|own| own == index)
-            && (cell == self.text || self.number.is_some_and(is_number))
+        self.index.is_none_or(|column| column == index)
+            && (cell == self.text || cell == self.composed || self.number.is_some_and(is_number))
     }
 }
 
@@ -67,9 +75,11 @@ impl TableReader<'_> {
     /// Takes the codes that the model knows, and those that the user names.
     pub(super) fn take_known_codes(&mut self) {
         self.codes = self.model.map(|model| model.head.codes.clone()).unwrap_or_default();
-        let read = self.choice.features.iter().copied().chain(self.choice.label);
-        let read = read.filter(|index| *index != ABSENT && !self.codes.is_empty());
-        let keys: Vec<(usize, Option<String>)> = read.map(|at| (at, self.key(at))).collect();
+        let mut keys = Vec::new();
+        if !self.codes.is_empty() {
+            let read = self.choice.features.iter().copied().chain(self.choice.label);
+            keys.extend(read.filter(|at| *at != ABSENT).map(|at| (at, self.key(at))));
+        }
         for code in self.codes.iter().filter(|code| code.is_missing) {
             let index = keys.iter().find(|(_, key)| *key == code.column).map(|(index, _)| *index);
             if code.column.is_none() || index.is_some_and(|index| !self.trusted.contains(&index)) {
@@ -131,7 +141,9 @@ impl TableReader<'_> {
                 *value = number;
             }
         }
-        if let Some(index) = self.choice.label.filter(|_| self.columns.has_targets) {
+        if self.columns.has_targets
+            && let Some(index) = self.choice.label
+        {
             let target = |label: &String| label.parse().unwrap_or(f64::NAN);
             let mut targets: Vec<f64> = labels.iter().map(target).collect();
             self.blank_codes(index, &mut targets, None, &mut found)?;
@@ -148,8 +160,9 @@ impl TableReader<'_> {
         Ok(())
     }
 
-    /// Makes the codes among the `numbers` of a column NaN, and adds them to those that were `found`.
-    /// `trained` has the mean and the standard deviation of that column in a model's training rows.
+    /// Makes the codes among the `numbers` of a column NaN, and adds them to those that were
+    /// `found`. `trained` has the mean and the standard deviation of that column in a model's
+    /// training rows.
     fn blank_codes(
         &mut self,
         index: usize,

@@ -2,6 +2,8 @@
 
 use std::path::Path;
 
+use unicode_normalization::UnicodeNormalization;
+
 use crate::cells::{Columns, Hints};
 use crate::file::{DataFile, Found};
 use crate::source::{Content, DataSource};
@@ -319,4 +321,36 @@ fn numbers_that_would_be_lost_are_refused() {
     assert!(refusal(&signs).contains("cells such as \"1.5-\""));
     assert_eq!(load(&remarks, hinted("", "lost,broken,late,refused")).unwrap().features, 2);
     assert_eq!(hash(&with(|row| format!("{row}{}", ["A", "B"][row % 2]))), hash(&clean()));
+}
+
+#[test]
+fn the_code_of_accents_changes_nothing() {
+    let mut composed = String::from("Größe,saison,état\n");
+    for row in 0..40 {
+        let season = ["été", "hiver", "néant"][row % 3];
+        composed += &format!("{},{season},{}\n", row * 7 % 11, ["bénin", "sévère"][row % 2]);
+    }
+    let decomposed: String = composed.nfd().collect();
+    let clean = load(&composed, Columns::default()).unwrap();
+    assert_eq!(load(&decomposed, Columns::default()).unwrap(), clean);
+    let code: String = "néant".nfd().collect();
+    let with_code = load(&decomposed, hinted("", &code)).unwrap();
+    assert_eq!(with_code.hash(), load(&composed, hinted("", "néant")).unwrap().hash());
+    assert!(load(&decomposed, literal()).unwrap().class_names[0].contains('\u{301}'));
+}
+
+#[test]
+fn a_model_lists_the_codes_of_each_feature_that_is_a_number() {
+    let mut text = String::from("id,city,size,kind\n");
+    for row in 0..40 {
+        let size = if row % 10 == 0 { -999 } else { 20 + row * 7 % 11 };
+        let city = ["Bern", "Oslo", "Rome"][row as usize % 3];
+        text += &format!("{},{city},{size},{}\n", row + 1, ["a", "b"][row as usize % 2]);
+    }
+    let codes = |columns| {
+        let dataset = load(&text, columns).unwrap();
+        dataset.head.missing_values(dataset.features)
+    };
+    assert_eq!(codes(hinted("", "0")), Some(vec![vec![], vec![], vec![], vec![0.0, -999.0]]));
+    assert_eq!(codes(hinted("size", "")), None);
 }

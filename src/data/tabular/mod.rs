@@ -1,9 +1,10 @@
 //! Tables of numbers and words, with a label in one column.
 //!
-//! [`choice`] finds the columns of a [`Sheet`], [`kinds`] what each holds, and [`gaps`] what is missing. The label is in the last column, unless
-//! [`Columns::label`] names another one. Numbers are `f64` until the columns are standardized. So dates, time stamps and
-//! identifiers lose nothing. [`tidy`] and [`identifiers`] find rows and columns that are no data, and
-//! [`codes`] cells that stand for missing values. [`units`] compares a table with its model.
+//! [`choice`] finds the columns of a [`Sheet`], [`kinds`] what each holds, and [`gaps`] what is
+//! missing. The label is in the last column, unless [`Columns::label`] names another one. Numbers
+//! are `f64` until the columns are standardized. So dates, time stamps and identifiers lose
+//! nothing. [`tidy`] and [`identifiers`] find rows and columns that are no data, and [`codes`]
+//! cells that stand for missing values. [`units`] compares a table with its model.
 
 mod choice;
 mod codes;
@@ -151,6 +152,8 @@ impl<'a> TableReader<'a> {
         columns: &'a Columns,
         model: Option<ModelInput<'a>>,
     ) -> Result<TableReader<'a>, TableError> {
+        // Features are in the order of their words, which must not depend on the code of accents.
+        sheet.composes_accents = !columns.is_literal;
         let first = sheet.rows().next().ok_or(TableError::Empty)?;
         let names = named(&first);
         let mut choice = choose(&sheet, &first, &names, columns, model)?;
@@ -167,8 +170,8 @@ impl<'a> TableReader<'a> {
         for name in &columns.hints.trusted {
             match find(name, &names, columns) {
                 Ok(index) => drop(trusted.insert(index)),
-                // The name may be meant for the training rows.
-                Err(_) if model.is_some() => {}
+                // The name may be meant for the training rows, or for another member's file.
+                Err(_) if model.is_some() || columns.is_summarized => {}
                 Err(error) => return Err(error),
             }
         }
@@ -252,6 +255,7 @@ impl<'a> TableReader<'a> {
 
     fn read(mut self) -> Result<Raw, TableError> {
         self.check_formulas()?;
+        self.check_intervals()?;
         self.take_known_codes();
         let mut plain = self.plain_without_subtotals()?;
         self.leave_out_totals(&mut plain);
@@ -312,7 +316,22 @@ impl<'a> TableReader<'a> {
         }
     }
 
-    /// Reads everything as plain numbers. If some rows are subtotals, it does so again without them.
+    fn check_intervals(&self) -> Result<(), TableError> {
+        let mut read = self.choice.features.iter().copied().chain(self.choice.label);
+        match read.find(|index| self.sheet.intervals.contains(index)) {
+            Some(index) => Err(TableError::Unreadable {
+                column: index + 1,
+                name: self.name(index),
+                problem: "has the type INTERVAL, which cannot be read; write it as numbers, such \
+                          as seconds"
+                    .into(),
+            }),
+            None => Ok(()),
+        }
+    }
+
+    /// Reads everything as plain numbers. If some rows are subtotals, it does so again without
+    /// them.
     fn plain_without_subtotals(&mut self) -> Result<Plain, TableError> {
         let plain = self.plain()?;
         if !self.mends() || self.predicts() {
