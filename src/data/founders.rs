@@ -1,7 +1,7 @@
 //! Compares the founders' [summaries](super::summary) before a run is made with them.
 //!
-//! Codes and units that evidently differ [stop the run](super::mismatch). This module finds what
-//! may as well be a real difference between sites, which people are only shown.
+//! Codes, units, words and names that seem to differ [stop the run](super::mismatch). This module
+//! finds the differences that are probably real. The user is only told of these.
 
 use std::collections::BTreeMap;
 
@@ -49,8 +49,9 @@ pub fn differences(outline: &Outline, founders: &[Founder]) -> Vec<Difference> {
     let summaries = classes::united(founders.iter().map(|founder| &founder.summary));
     let all = || names.iter().map(String::as_str).zip(&summaries);
     let label = excerpt(outline.head.label.as_deref().unwrap_or("the labels"));
-    let of_labels = other_numbers(all().filter_map(|(name, own)| Some((name, own.target?))))
-        .map(|sides| (label.clone(), format!("the numbers to predict, {label}, {sides}")));
+    let of_labels =
+        other_numbers(all().filter_map(|(name, summary)| Some((name, summary.target?))))
+            .map(|sides| (label.clone(), format!("the numbers to predict, {label}, {sides}")));
     let of_column = |index: usize| {
         let column = match outline.head.names.get(index) {
             Some(name) => excerpt(name),
@@ -125,14 +126,17 @@ fn other_column(column: &str, kind: &Kind, founders: &[(&str, &ColumnSummary)]) 
         let lacking = founders.iter().filter(|(_, own)| own.values() == 0);
         let names = listed(lacking.clone().map(|(name, _)| (*name).to_owned()));
         (1..founders.len()).contains(&lacking.count()).then(|| {
-            format!("{column} has hardly any values at {names}, or values of another kind; the model learns it from the others' rows")
+            format!(
+                "{column} has hardly any values at {names}, or values of another kind; the \
+                 model learns it from the others' rows"
+            )
         })
     })
 }
 
 /// The two founders whose numbers differ most, if they do.
 fn other_numbers<'a>(founders: impl Iterator<Item = (&'a str, Moments)>) -> Option<String> {
-    let known = Vec::from_iter(founders.filter(|(_, own)| own.count > 0));
+    let known: Vec<_> = founders.filter(|(_, moments)| moments.count > 0).collect();
     let ends = |value: fn(&Moments) -> Option<f64>| {
         let values = || known.iter().filter_map(|own| Some((value(&own.1)?, own)));
         let order = |a: &(f64, _), b: &(f64, _)| a.0.total_cmp(&b.0);

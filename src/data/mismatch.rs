@@ -1,8 +1,11 @@
-//! Finds members that write the same thing in other codes or units, by their
+//! Finds members that write the same thing in other codes, units, words or names, by their
 //! [summaries](super::summary).
 //!
 //! Training on both would give a wrong model. But a summary cannot prove that the sites do not
 //! really differ. So the run stops, and the user says which it is.
+
+mod columns;
+mod words;
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -12,6 +15,7 @@ use super::kind::Kind;
 use super::schema::Outline;
 use super::summary::{ColumnSummary, Moments, Summary};
 use super::{Scaling, classes, excerpt, listed};
+pub(super) use columns::{lost_column, unfilled};
 
 /// Numbers of one shape have other units if one deviation is this multiple of the other.
 const WIDER: f64 = 8.0;
@@ -36,6 +40,14 @@ pub struct Mismatch {
     pub text: String,
 }
 
+impl Mismatch {
+    fn new(column: String, cause: &str) -> Mismatch {
+        let flag = as_argument(&column);
+        let text = format!("{cause}. If the sites really differ so, add --trust-columns {flag}");
+        Mismatch { column, text }
+    }
+}
+
 /// The columns in which a `member` does not fit the `others`. A column that any of them
 /// [trusts](Summary::trusted) is not compared.
 pub fn mismatches(outline: &Outline, member: &Founder, others: &[Founder]) -> Vec<Mismatch> {
@@ -45,57 +57,64 @@ pub fn mismatches(outline: &Outline, member: &Founder, others: &[Founder]) -> Ve
         .zip(&united)
         .map(|(founder, summary)| Side { name: excerpt(&founder.name), summary })
         .collect();
-    let accepted: Vec<String> = united.iter().flat_map(|own| own.trusted.clone()).collect();
-    let (own, others) = (&sides[0], &sides[1..]);
-    let alike: Vec<&Side<'_>> =
-        others.iter().filter(|other| overlap(own.summary, other.summary) >= OVERLAP_MIN).collect();
-    let of_numbers = |column: &str, moments: &dyn Fn(&Summary) -> Option<Moments>| {
-        alike.iter().find_map(|other| other_units(column, own, other, moments))
-    };
-    let mut found = Vec::new();
-    let mut add = |column: String, cause: Option<String>| {
-        if let Some(cause) = cause.filter(|_| !is_among(&column, &accepted)) {
-            let text = format!(
-                "{cause}. If the sites really differ so, add --trust-columns {}",
-                as_argument(&column)
-            );
-            found.push(Mismatch { column, text });
+    let accepted: Vec<String> = united.iter().flat_map(|summary| summary.trusted.clone()).collect();
+    let (member, others) = sides.split_first().expect("the member comes first");
+    let mut causes = vec![of_labels(outline, member, others)];
+    for place in 0..outline.summarized() {
+        let column = match outline.head.names.get(place) {
+            None if outline.scaling == Scaling::Global => "pixels".into(),
+            _ => outline.head.name_of(place),
+        };
+        let mut cause = of_cells(outline, &column, place, member, others);
+        if cause.is_none() && outline.head.is_mended {
+            cause = columns::other_name(&outline.head, place, member, others, &accepted);
         }
-    };
-    let label = match &outline.head.label {
+        causes.push(cause.map(|cause| Mismatch::new(column, &cause)));
+    }
+    causes.into_iter().flatten().filter(|found| !is_among(&found.column, &accepted)).collect()
+}
+
+/// The mismatch in the classes, or in the numbers to predict.
+fn of_labels(outline: &Outline, member: &Side<'_>, others: &[Side<'_>]) -> Option<Mismatch> {
+    let column = match &outline.head.label {
         Some(name) => name.clone(),
         None if outline.scaling == Scaling::PerColumn => (outline.summarized() + 1).to_string(),
         None => "labels".into(),
     };
-    let of_targets = of_numbers(&label, &|summary| summary.target)
-        .map(|sides| format!("{sides}. Convert one file"));
-    add(label, of_targets.or_else(|| other_codes(own, others)));
-    for place in 0..outline.summarized() {
-        if outline
-            .head
-            .kinds
-            .get(place)
-            .is_some_and(|kind| ![Kind::Number, Kind::Empty].contains(kind))
-        {
-            continue;
-        }
-        let moments = |summary: &Summary| match summary.columns.get(place) {
-            Some(ColumnSummary::Numbers(moments)) => Some(*moments),
-            _ => None,
-        };
-        let (column, remedy) = match outline.head.names.get(place) {
-            Some(name) => (
-                name.clone(),
-                format!(", or leave the column out with --ignore-columns {}", as_argument(name)),
-            ),
-            None if outline.scaling == Scaling::Global => ("pixels".into(), String::new()),
-            None => (outline.head.name_of(place), String::new()),
-        };
-        let cause =
-            of_numbers(&column, &moments).map(|sides| format!("{sides}. Convert one file{remedy}"));
-        add(column, cause);
+    let cause = match other_units(&column, member, others, |summary| summary.target) {
+        Some(sides) => format!("{sides}. Convert one file"),
+        None => other_codes(member, others)?,
+    };
+    Some(Mismatch::new(column, &cause))
+}
+
+/// Both sides and the remedy, if the column at a `place` has other units or words.
+fn of_cells(
+    outline: &Outline,
+    column: &str,
+    place: usize,
+    member: &Side<'_>,
+    others: &[Side<'_>],
+) -> Option<String> {
+    let kind = outline.head.kinds.get(place).unwrap_or(&Kind::Number);
+    let moments = |summary: &Summary| match summary.columns.get(place) {
+        Some(ColumnSummary::Numbers(moments)) => Some(*moments),
+        _ => None,
+    };
+    let mut cause = None;
+    if matches!(kind, Kind::Number | Kind::Empty) {
+        let sides = other_units(column, member, others, moments);
+        cause = sides.map(|sides| format!("{sides}. Convert one file"));
     }
-    found
+    if cause.is_none() && outline.head.is_mended {
+        let sides = words::other_words(column, place, member, others);
+        cause = sides.map(|sides| format!("{sides}. If they mean the same, write them alike"));
+    }
+    let cause = cause?;
+    if outline.head.names.is_empty() {
+        return Some(cause);
+    }
+    Some(format!("{cause}, or leave the column out with --ignore-columns {}", as_argument(column)))
 }
 
 /// One line about some mismatches. `None` if there are none.
@@ -129,34 +148,38 @@ fn overlap(one: &Summary, other: &Summary) -> f64 {
     if one.classes.is_empty() {
         return 1.0;
     }
-    let shares = |own: &Summary| -> BTreeMap<String, f64> {
-        let share = |rows: u64| rows as f64 / own.rows as f64;
-        own.classes.iter().map(|(class, rows)| (canonical(class), share(*rows))).collect()
+    let shares = |summary: &Summary| -> BTreeMap<String, f64> {
+        let share = |rows: u64| rows as f64 / summary.rows as f64;
+        summary.classes.iter().map(|(class, rows)| (canonical(class), share(*rows))).collect()
     };
     let theirs = shares(other);
     shares(one).iter().map(|(class, share)| share.min(*theirs.get(class).unwrap_or(&0.0))).sum()
 }
 
-/// Both sides, if the numbers of one member look like those of the other in another unit.
+/// Both sides, if the numbers of a member look like those of another one in another unit.
 fn other_units(
     column: &str,
-    own: &Side<'_>,
-    other: &Side<'_>,
-    moments: &dyn Fn(&Summary) -> Option<Moments>,
+    member: &Side<'_>,
+    others: &[Side<'_>],
+    moments: impl Fn(&Summary) -> Option<Moments>,
 ) -> Option<String> {
-    let ours = moments(own.summary)?;
-    let theirs = moments(other.summary)?;
-    (is_converted(ours, theirs) || is_converted(theirs, ours)).then(|| {
-        format!(
-            "the numbers in column {} are about {:?} ± {:?} at {}, but {:?} ± {:?} at {}, so their units seem to differ",
-            excerpt(column),
-            ours.mean,
-            ours.deviation,
-            own.name,
-            theirs.mean,
-            theirs.deviation,
-            other.name
-        )
+    let ours = moments(member.summary)?;
+    others.iter().find_map(|other| {
+        let theirs = moments(other.summary)?;
+        let differ = is_converted(ours, theirs) || is_converted(theirs, ours);
+        (differ && overlap(member.summary, other.summary) >= OVERLAP_MIN).then(|| {
+            format!(
+                "the numbers in column {} are about {:?} ± {:?} at {}, but {:?} ± {:?} at {}, so \
+                 their units seem to differ",
+                excerpt(column),
+                ours.mean,
+                ours.deviation,
+                member.name,
+                theirs.mean,
+                theirs.deviation,
+                other.name
+            )
+        })
     })
 }
 
@@ -169,7 +192,7 @@ fn is_converted(small: Moments, large: Moments) -> bool {
     let factor = large.deviation / small.deviation;
     let deviation = small.deviation.hypot(large.deviation) / 2.0_f64.sqrt();
     let are_apart = (large.mean - small.mean).abs() > APART * deviation;
-    let [low, high] = [small, large].map(|own| own.mean / own.deviation);
+    let [low, high] = [small, large].map(|moments| moments.mean / moments.deviation);
     let is_multiple = (low - high).abs() <= 0.3 * (1.0 + low.abs().max(high.abs()));
     let is_fahrenheit = (factor - 1.8).abs() < 0.6
         && (1.8 * small.mean + 32.0 - large.mean).abs() < large.deviation;
@@ -178,15 +201,15 @@ fn is_converted(small: Moments, large: Moments) -> bool {
 }
 
 /// Both sides and the remedy, if a member seems to have other codes for the classes of another one.
-fn other_codes(own: &Side<'_>, others: &[Side<'_>]) -> Option<String> {
+fn other_codes(member: &Side<'_>, others: &[Side<'_>]) -> Option<String> {
     let classes = |side: &Side<'_>| -> BTreeSet<String> {
         side.summary.classes.keys().map(|class| canonical(class)).collect()
     };
-    let ours = classes(own);
+    let ours = classes(member);
     let all: Vec<BTreeSet<String>> = others.iter().map(classes).collect();
     others.iter().zip(&all).find_map(|(other, theirs)| {
         // A member with the classes of both shows that they are different ones.
-        let has_both = |own: &BTreeSet<String>| ours.is_subset(own) && theirs.is_subset(own);
+        let has_both = |third: &BTreeSet<String>| ours.is_subset(third) && theirs.is_subset(third);
         if ours.len().min(theirs.len()) < 2 || has_both(&ours) || all.iter().any(has_both) {
             return None;
         }
@@ -197,12 +220,13 @@ fn other_codes(own: &Side<'_>, others: &[Side<'_>]) -> Option<String> {
             _ => return None,
         };
         Some(format!(
-            "the classes are {} at {}, but {} at {}. If these are the same classes, add --rename-labels {pairs} for {}",
-            shown(own.summary.classes.keys()),
-            own.name,
+            "the classes are {} at {}, but {} at {}. If these are the same classes, add \
+             --rename-labels {pairs} for {}",
+            shown(member.summary.classes.keys()),
+            member.name,
             shown(other.summary.classes.keys()),
             other.name,
-            own.name
+            member.name
         ))
     })
 }
@@ -230,7 +254,7 @@ fn renumbering(ours: &[i64], theirs: &[i64]) -> Option<String> {
         (zero[0] == 0 && zero[zero.len() - 1] < classes && one[0] >= 1)
             && zero.len().max(one.len()) as i64 == classes
     };
-    let are_pairs = [ours, theirs].iter().all(|own| matches!(own, [-1 | 0, 1] | [1, 2]));
+    let are_pairs = [ours, theirs].iter().all(|classes| matches!(classes, [-1 | 0, 1] | [1, 2]));
     let new: Vec<i64> = if are_pairs {
         theirs.to_vec()
     } else if counts_from_zero(ours, theirs) {

@@ -74,7 +74,9 @@ impl Outline {
         }
         kinds.resize(summary.columns.len(), Kind::Number);
         for (kind, column) in kinds.iter_mut().zip(&summary.columns) {
-            if let (Kind::Words(words), ColumnSummary::Words(shared)) = (kind, column) {
+            if let Kind::Words(words) = kind
+                && let ColumnSummary::Words(shared) = column
+            {
                 words.retain(|word| shared.contains_key(word));
             }
         }
@@ -252,9 +254,12 @@ impl Schema {
         let mut feature = 0;
         let mut columns = Vec::new();
         for place in 0..self.outline.summarized() {
-            let scale = self.scales.get(if self.scales.len() == 1 { 0 } else { feature });
-            columns.push(ColumnSummary::Numbers(scale.copied().map(moments).unwrap_or_default()));
-            feature += self.outline.head.kinds.get(place).map_or(1, Kind::features);
+            let kind = self.outline.head.kinds.get(place).unwrap_or(&Kind::Number);
+            columns.push(match kind {
+                Kind::Words(words) => ColumnSummary::Words(self.rows_of_words(words, feature)),
+                _ => ColumnSummary::Numbers(self.scale(feature).map(moments).unwrap_or_default()),
+            });
+            feature += kind.features();
         }
         let classes = if self.target.is_some() { &[] } else { &self.classes[..] };
         let summary = Summary {
@@ -266,6 +271,24 @@ impl Schema {
             ..Summary::default()
         };
         mismatches(&self.outline, member, &[Founder { name: "the run's founders".into(), summary }])
+    }
+
+    /// The mean and the deviation of a feature.
+    fn scale(&self, feature: usize) -> Option<(f64, f64)> {
+        self.scales.get(if self.scales.len() == 1 { 0 } else { feature }).copied()
+    }
+
+    /// About how many of the founders' rows have each word of the column with this `first` feature.
+    fn rows_of_words(&self, words: &[String], first: usize) -> BTreeMap<String, u64> {
+        let mean = |feature| self.scale(feature).map_or(0.0, |(mean, _)| mean.clamp(0.0, 1.0));
+        let share = |index: usize| match (words.len(), index) {
+            // Two words are one feature, which marks the second one.
+            (2, 0) => 1.0 - mean(first),
+            (2, _) => mean(first),
+            _ => mean(first + index),
+        };
+        let rows = (0..words.len()).map(|index| (share(index) * self.rows as f64) as u64);
+        words.iter().cloned().zip(rows).collect()
     }
 
     /// The balanced draws of the founders whose `summaries` have settled it.

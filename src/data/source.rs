@@ -14,7 +14,7 @@ use super::schema::{Outline, Schema};
 use super::summary::Summary;
 use super::{
     AssembleError, Dataset, ModelInput, Purpose, Raw, Values, digits, extract, holdout, idx,
-    labels, libsvm, renaming, tabular, text, withheld,
+    labels, libsvm, mismatch, renaming, tabular, text, withheld,
 };
 
 /// Seed of the built-in task: all nodes draw the same digits.
@@ -106,6 +106,15 @@ pub enum DataError {
         /// The file.
         test: PathBuf,
     },
+    /// A member's file seems to have a column of its run under another name, or with another kind
+    /// of cells.
+    #[error("{}: {problem}", path.display())]
+    LostColumn {
+        /// The file.
+        path: PathBuf,
+        /// The cause, and the flag that settles it.
+        problem: String,
+    },
     /// The parts do not make a dataset.
     #[error("{}: {source}", path.display())]
     Assemble {
@@ -157,20 +166,21 @@ impl DataSource {
         let tables = self.summarized().tables(None, look)?;
         let mut outline = Outline::new(&tables.0, self.content, &self.columns);
         let mut summary = self.summary(&tables, &outline)?;
-        if let (Some(label), None) = (&outline.head.label, &self.columns.label)
+        if self.columns.label.is_none()
+            && let Some(label) = &outline.head.label
             && withheld::names_private_labels(label, summary.classes.len())
         {
             return Err(self.refusal(format!(
-                "the labels would be those of column {:?}, which seems to hold identifiers or free text, and all \
-                 members get the labels; name their column with --label-column",
+                "the labels would be those of column {:?}, which seems to hold identifiers or \
+                 free text, and all members get the labels; name their column with --label-column",
                 super::excerpt(label)
             )));
         }
         outline.narrow_to(&mut summary);
         if outline.features == 0 {
             return Err(self.refusal(
-                "all its columns hold identifiers or free text, which stay on this machine; if one holds \
-                 categories or measurements, name it with --trust-columns"
+                "all its columns hold identifiers or free text, which stay on this machine; if \
+                 one holds categories or measurements, name it with --trust-columns"
                     .into(),
             ));
         }
@@ -188,7 +198,27 @@ impl DataSource {
         look: Look<'_>,
     ) -> Result<(Summary, Vec<String>), DataError> {
         let tables = self.summarized().tables_like(outline, None, look)?;
-        Ok((self.summary(&tables, outline)?, tables.0.notes))
+        let summary = self.summary(&tables, outline)?;
+        let notes = tables.0.notes;
+        if let Some(problem) = self.lost_column(outline, &summary, look) {
+            return Err(DataError::LostColumn { path: self.data.clone().into(), problem });
+        }
+        Ok((summary, notes))
+    }
+
+    /// The cause and the remedy, if the file has a column of the `run` that its summary lacks.
+    fn lost_column(&self, run: &Outline, summary: &Summary, look: Look<'_>) -> Option<String> {
+        let unfilled = mismatch::unfilled(run, summary);
+        if unfilled.is_empty() {
+            return None;
+        }
+        // Read by itself, the file shows which of its other columns could be features.
+        let label = self.columns.label.clone().or_else(|| run.head.label.clone());
+        let columns = Columns { label, ..self.columns.clone() };
+        let alone = DataSource { content: run.content, test: None, columns, ..self.clone() };
+        let (file, _) = alone.outline(look).ok()?;
+        let accepted = [&self.columns.hints.trusted[..], &self.columns.ignored].concat();
+        mismatch::lost_column(&file, run, &unfilled, &accepted)
     }
 
     /// A founder that could not train is refused here, before a run is made with it.

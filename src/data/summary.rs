@@ -10,6 +10,7 @@ use serde::{Deserialize, Serialize};
 use super::assembly::{are_targets, different, targets};
 use super::cells::{is_among, is_same_unit, plain_name, position};
 use super::kind::{Kind, WORDS_MAX};
+use super::mismatch::{lost_column, unfilled};
 use super::schema::Outline;
 use super::source::Content;
 use super::withheld::{self, ROWS_MIN, Withheld};
@@ -161,12 +162,12 @@ impl Summary {
         Ok(Summary { rows, classes, target, columns, trusted: trusted.to_vec(), withheld })
     }
 
-    /// This summary of a file that was read by its `own` outline, for a run with another one. Columns are matched by their names.
-    /// Those that the file lacks, or has of another kind, are empty.
+    /// This summary of a file that was read by its `own` outline, for a run with another one.
+    /// Columns are matched by their names. Those that the file lacks are empty.
     ///
     /// # Errors
-    /// The file lacks most columns or states another unit, or its summary has another column as the
-    /// labels.
+    /// The file lacks most columns or states another unit, seems to have a column under another
+    /// name or of another kind, or its summary has another column as the labels.
     pub fn aligned(mut self, own: &Outline, run: &Outline) -> Result<Summary, String> {
         let names = own.head.names.iter().collect();
         let mut lacking = Vec::new();
@@ -185,8 +186,9 @@ impl Summary {
             {
                 let [theirs, unit, run_unit] = [theirs.as_str(), unit, run_unit].map(excerpt);
                 return Err(format!(
-                    "column {theirs} is in {unit}, but the run's is in {run_unit}; convert it and write the summary again, or \
-                     write it with --trust-columns {theirs:?} if both are the same"
+                    "column {theirs} is in {unit}, but the run's is in {run_unit}; convert it \
+                     and write the summary again, or write it with --trust-columns {theirs:?} if \
+                     both are the same"
                 ));
             }
         }
@@ -224,12 +226,13 @@ impl Summary {
             })
         };
         self.columns = run.head.names.iter().enumerate().map(column).collect();
-        match lacking.len() > run.head.names.len() / 2 {
-            true => Err(format!(
-                "most columns of the run are missing in it: {}",
-                listed(lacking.into_iter())
-            )),
-            false => Ok(self),
+        if lacking.len() > run.head.names.len() / 2 {
+            let names = listed(lacking.into_iter());
+            return Err(format!("most columns of the run are missing in it: {names}"));
+        }
+        match lost_column(own, run, &unfilled(run, &self), &self.trusted) {
+            Some(problem) => Err(format!("{problem}. Then write the summary again")),
+            None => Ok(self),
         }
     }
 

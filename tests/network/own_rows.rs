@@ -283,7 +283,8 @@ fn no_word_of_an_ignored_column_leaves_the_machine() {
         };
         std::fs::write(home.path(name), table("branch,site,x,kind", &[0, 1], row)).unwrap();
     }
-    let creator = start(&home, "share --shards own --data mine.csv --data-dir a --rounds 40");
+    let share = "share --shards own --data mine.csv --trust-columns site --data-dir a --rounds 40";
+    let creator = start(&home, share);
     let flags = FLAGS.replace("debug", "info,sent=trace");
     let join = format!("join {} --data theirs.csv {flags}", ticket_in(&creator.first_line()));
     let refused = home.run(&format!("{join} --data-dir c --ignore-columns kind"), 1).stderr;

@@ -63,7 +63,7 @@ fn with_own_rows_no_rare_cell_and_no_identifier_reaches_another_host() {
     let hosts = [Home::empty(), Home::empty()];
     std::fs::write(hosts[0].path("own.csv"), visits("creator", 0)).unwrap();
     std::fs::write(hosts[1].path("own.csv"), visits("friend", 500)).unwrap();
-    let flags = "--data own.csv --data-dir node --export model";
+    let flags = "--data own.csv --trust-columns town --data-dir node --export model";
     let share = format!("share --shards own --model softmax --rounds 40 --no-stay {flags}");
     let creator = start(&hosts[0], &share);
     let friend = start(&hosts[1], &format!("join {} {flags}", ticket_in(&creator.first_line())));

@@ -75,6 +75,31 @@ fn init_and_later_members_stop_too() {
 }
 
 #[test]
+fn a_misspelled_column_stops_each_way_to_begin_a_run() {
+    let home = clinics();
+    let base = std::fs::read_to_string(home.path("base.csv")).unwrap();
+    std::fs::write(home.path("typo.csv"), base.replace("weight", "wieght")).unwrap();
+    let flag = "--trust-columns weight";
+    let local = format!("local --no-page {SHORT} --data base.csv --data typo.csv");
+    assert!(home.run(&local, 1).stderr.contains(flag));
+
+    let init = format!("init {SHORT} --data base.csv --summary theirs.json");
+    let write_summary = |flags: &str| {
+        let summary = home.run(&format!("look typo.csv {flags}"), 0).stdout;
+        std::fs::write(home.path("theirs.json"), summary).unwrap();
+    };
+    write_summary("--summary");
+    assert!(home.run(&init, 1).stderr.contains(flag));
+    write_summary(&format!("--summary {flag}"));
+    home.run(&init, 0);
+
+    let node = "node --data typo.csv --data-dir typo";
+    let refused = start(&home, node).end();
+    assert!(refused.code == 1 && refused.stderr.contains(flag), "{refused:#?}");
+    start(&home, &format!("{node} {flag}")).wait_for("200 rows, 2 features, 2 classes");
+}
+
+#[test]
 fn sites_without_ten_rows_make_no_run() {
     let home = Home::empty();
     std::fs::write(home.path("few.csv"), "x,ill\n1.5,a\n2.5,b\n0.5,a\n4.5,b\n").unwrap();

@@ -111,8 +111,8 @@ fn prepare_own_folder(file: &mut RunFile, directory: &Path) -> Result<Prepared> 
     Ok(prepared)
 }
 
-/// Refuses own rows that are new to this directory, if they seem to have other codes or units than
-/// the founders'.
+/// Refuses own rows that are new to this directory, if they seem to have other codes, units,
+/// words or names of columns than the founders'.
 pub(crate) fn check_own(file: &RunFile, prepared: &Prepared, directory: &Path) -> Result<()> {
     let Some(schema) = &file.run.schema else { return Ok(()) };
     let note = std::fs::read_to_string(directory.join(OWN_NOTE)).unwrap_or_default();
@@ -120,10 +120,11 @@ pub(crate) fn check_own(file: &RunFile, prepared: &Prepared, directory: &Path) -
         return Ok(());
     }
     let source = file.node.inputs.source(&prepared.spec);
-    // These rows have been loaded. A summary has stricter rules, because it is made to be sent.
-    let Ok((summary, _)) = busy("comparing the data", || source.summarize(&schema.outline, &look))
-    else {
-        return Ok(());
+    let summary = match busy("comparing the data", || source.summarize(&schema.outline, &look)) {
+        Ok((summary, _)) => summary,
+        Err(error @ DataError::LostColumn { .. }) => return Err(unfit(error.into(), true)),
+        // These rows have been loaded. A summary has stricter rules, because it is made to be sent.
+        Err(_) => return Ok(()),
     };
     match described(&schema.mismatches(&founder(source.data.as_ref(), summary))) {
         Some(mismatch) => Err(Unfit { misfit: Misfit::Mismatch, error: anyhow!(mismatch) }.into()),

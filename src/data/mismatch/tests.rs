@@ -1,6 +1,11 @@
+use std::path::Path;
+
 use super::*;
 use crate::TableHead;
-use crate::source::Content;
+use crate::cells::{Columns, Hints};
+use crate::file::Found;
+use crate::schema::Schema;
+use crate::source::{Content, DataSource};
 
 fn outline() -> Outline {
     Outline {
@@ -101,4 +106,142 @@ fn numbers_are_not_compared_with_other_classes_outliers_or_the_users_word() {
     for theirs in [site("c", (176.0, 27.0)), trusted, with_outliers] {
         assert_eq!(told(&[ours.clone(), theirs]), "");
     }
+}
+
+/// A file of sixty rows. Each column is `NAME=CELL/CELL/…`, and its cells repeat.
+fn file(columns: &str) -> String {
+    let columns = format!("{columns} age=31/47/52/68/75 pulse=62/71/88 ill=no/yes");
+    let columns: Vec<(&str, Vec<&str>)> = columns
+        .split_whitespace()
+        .map(|column| column.split_once('=').unwrap())
+        .map(|(name, cells)| (name, cells.split('/').collect()))
+        .collect();
+    let mut lines = vec![columns.iter().map(|(name, _)| *name).collect::<Vec<_>>()];
+    for row in 0..60 {
+        lines.push(columns.iter().map(|(_, cells)| cells[row % cells.len()]).collect());
+    }
+    lines.iter().map(|line| line.join(",") + "\n").collect()
+}
+
+fn look(columns: &str) -> impl Fn(&Path) -> std::io::Result<Found> {
+    move |_| Ok(Found::bytes(file(columns).into()))
+}
+
+fn source(trusted: &str) -> DataSource {
+    let columns = Columns { hints: Hints::new(Some(trusted), None), ..Columns::default() };
+    DataSource {
+        data: "a.csv".into(),
+        test: None,
+        format: None,
+        content: Content::Classes,
+        columns,
+    }
+}
+
+/// What a friend is told who comes to a run of the creator alone, as a founder or later.
+fn told_to_friend(creator: &str, friend: &str, trusted: &str) -> String {
+    let (outline, summary) = source("").outline(&look(creator)).unwrap();
+    let schema = Schema::settle(outline.clone(), std::slice::from_ref(&summary)).unwrap();
+    let creator = Founder { name: "the run's founders".into(), summary };
+    let friend = match source(trusted).summarize(&outline, &look(friend)) {
+        Ok((summary, _)) => Founder { name: "friend".into(), summary },
+        Err(error) => return error.to_string(),
+    };
+    let found = mismatches(&outline, &friend, &[creator]);
+    assert_eq!(found, schema.mismatches(&friend));
+    described(&found).unwrap_or_default()
+}
+
+/// What the first of these files is told if the run has the columns of all, as in `local`.
+fn told_of_files(files: &[&str], trusted: &str) -> String {
+    let outline_of = |columns| source(trusted).outline(&look(columns)).unwrap().0;
+    let mut outline = outline_of(files[0]);
+    for columns in files {
+        outline.widen(&outline_of(columns));
+    }
+    let founder = |columns: &&str| Founder {
+        name: "site".into(),
+        summary: source(trusted).summarize(&outline, &look(columns)).unwrap().0,
+    };
+    let founders: Vec<Founder> = files.iter().map(founder).collect();
+    described(&mismatches(&outline, &founders[0], &founders)).unwrap_or_default()
+}
+
+#[test]
+fn other_words_for_the_same_categories_are_refused() {
+    for (creator, friend) in [
+        ("sex=male/female", "sex=m/f"),
+        ("sex=male/female", "sex=Mann/Frau"),
+        ("sex=male/female", "sex=M"),
+        ("sex=m/f/other", "sex=male/female/other"),
+    ] {
+        let told = told_to_friend(creator, friend, "");
+        assert!(told.starts_with("the words in column sex are"), "{friend}: {told}");
+        assert!(told.ends_with("--trust-columns sex"), "{told}");
+        assert_eq!(told_to_friend(creator, friend, "sex"), "");
+    }
+}
+
+#[test]
+fn sites_may_have_other_categories() {
+    for (creator, friend) in [
+        ("sex=male", "sex=female"),
+        ("town=Oslo/Rome", "town=Bern"),
+        ("town=Oslo/Rome", "town=ROME/Bern/Graz"),
+    ] {
+        assert_eq!(told_to_friend(creator, friend, ""), "", "{friend}");
+    }
+    assert_eq!(told_of_files(&["town=Oslo/Rome", "town=Bern/Graz", "town=Oslo/Bern"], ""), "");
+}
+
+#[test]
+fn numbers_beside_words_are_refused() {
+    for [creator, friend] in [["sex=male/female", "sex=0/1"], ["sex=0/1", "sex=male/female"]] {
+        let told = told_to_friend(creator, friend, "");
+        assert!(told.ends_with("--ignore-columns sex"), "{friend}: {told}");
+    }
+}
+
+#[test]
+fn a_column_under_another_name_is_refused() {
+    for (name, ours, theirs) in [
+        ("weight", "weight=60/70/85", "wieght=160/170/185"),
+        ("weight", "weight=60/70/85", "mass=62/71/83"),
+        ("sex", "sex=male/female", "gender=male/female"),
+    ] {
+        let flag = format!("--trust-columns {name}");
+        for told in [told_to_friend(ours, theirs, ""), told_of_files(&[ours, theirs], "")] {
+            assert!(told.contains("one name in all files") && told.ends_with(&flag), "{told}");
+        }
+        assert_eq!(told_to_friend(ours, theirs, name), "");
+        assert_eq!(told_of_files(&[theirs, ours], name), "");
+        let (run, _) = source("").outline(&look(ours)).unwrap();
+        let (outline, summary) = source("").outline(&look(theirs)).unwrap();
+        assert!(summary.aligned(&outline, &run).unwrap_err().contains(&flag));
+    }
+}
+
+#[test]
+fn sites_may_lack_columns() {
+    let weight = "weight=60/70/85";
+    for friend in ["", "town=Oslo/Rome", "patient_id=1/2/3/4", "weight="] {
+        assert_eq!(told_to_friend(weight, friend, ""), "", "{friend}");
+    }
+    for files in [
+        &[weight, "height=160/170/185"][..],
+        &["x1=1/2/3", "x2=1/2/3"],
+        &["tilt=-1/0/1.2", "drift=-1.1/0/1"],
+        &[weight, "mass=62/71/83", "weight=60/70/85 mass=62/71/83"],
+    ] {
+        assert_eq!(told_of_files(files, ""), "", "{files:?}");
+    }
+}
+
+#[test]
+fn a_stored_run_takes_the_files_that_it_took_before() {
+    let (mut outline, summary) = source("").outline(&look("sex=male/female weight=60/85")).unwrap();
+    outline.head.is_mended = false;
+    let schema = Schema::settle(outline, &[summary]).unwrap();
+    let (summary, _) = source("").summarize(&schema.outline, &look("sex=m/f mass=60/85")).unwrap();
+    assert_eq!(schema.mismatches(&Founder { name: "friend".into(), summary }), []);
 }

@@ -153,8 +153,11 @@ fn numbers_and_names_stay_at_home_if_the_creator_calls_them_words() {
     let (outline, _) = source().outline(&look(&words)).unwrap();
     let friend =
         table("size,name,kind", |row| format!("{},Secret{row}x,{}", 7700 + row % 5, row % 3));
+    assert!(source().summarize(&outline, &look(&friend)).is_err());
+    let mut trusting = source();
+    trusting.columns.hints.trusted.push("size".into());
     let sent =
-        serde_json::to_string(&source().summarize(&outline, &look(&friend)).unwrap().0).unwrap();
+        serde_json::to_string(&trusting.summarize(&outline, &look(&friend)).unwrap().0).unwrap();
     assert!(!sent.contains("770") && !sent.contains("Secret"), "{sent}");
 }
 

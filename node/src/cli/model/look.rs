@@ -40,7 +40,8 @@ const SHOWN: usize = 20;
 /// Runs the command.
 pub(crate) fn run(args: &LookArgs) -> Result<u8> {
     let inputs = Inputs { data: args.file.clone(), ..Inputs::clone(&args.inputs) };
-    let source = inputs.source(&"softmax".parse()?);
+    let mut source = inputs.source(&"softmax".parse()?);
+    source.columns.is_summarized = args.summary;
     if args.summary && is_idx_folder(Path::new(&args.file), &look) {
         return summarize(&source);
     }
