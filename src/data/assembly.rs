@@ -91,7 +91,8 @@ pub enum AssembleError {
     Texts,
     /// A member's rows have none of the run's classes.
     #[error(
-        "none of its labels is a class of the run, which has {0}; rename them with --rename-labels OLD=NEW, or name their column with --label-column"
+        "none of its labels is a class of the run, which has {0}; rename them with \
+         --rename-labels OLD=NEW, or name their column with --label-column"
     )]
     NoClass(String),
     /// A member's rows have another form than the run's.

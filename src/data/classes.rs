@@ -57,7 +57,8 @@ pub(super) fn united<'a>(founders: impl Iterator<Item = &'a Summary> + Clone) ->
 }
 
 /// Replaces the labels that are another way to write one of these classes. Returns a note that says which.
-/// Stored runs with own rows depend on these rules. [`labels`](super::labels) has those of new runs.
+/// Stored runs with own rows depend on these rules. [`labels`](super::labels) has those of new
+/// runs.
 pub fn respell(labels: &mut [String], classes: &[String]) -> Option<String> {
     let are_answers = classes.iter().all(|class| bit(class).is_some());
     let mut known = BTreeMap::<String, Vec<&String>>::new();

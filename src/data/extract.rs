@@ -115,7 +115,8 @@ fn check_keys<'a>(
         return Ok(());
     }
     Err(format!(
-        "--with-data would send keys that are not trained on: {}; remove them from the file and make a new run, or pass the file on yourself",
+        "--with-data would send keys that are not trained on: {}; remove them from the file and \
+         make a new run, or pass the file on yourself",
         listed(keys.iter().map(|key| excerpt(key)))
     ))
 }

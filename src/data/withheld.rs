@@ -93,17 +93,20 @@ pub(super) fn withhold(columns: &mut [ColumnSummary], raw: &Raw, trusted: &[Stri
     };
     note(&private, &|names| {
         format!(
-            "columns of identifiers or free text stay on this machine: {names}; if one holds categories or measurements, name it with --trust-columns"
+            "columns of identifiers or free text stay on this machine: {names}; if one holds \
+             categories or measurements, name it with --trust-columns"
         )
     });
     note(&with_rare_words, &|names| {
         format!(
-            "words with fewer than {ROWS_MIN} rows stay on this machine, and count as {OTHER} unless another member has more of them: in {names}"
+            "words with fewer than {ROWS_MIN} rows stay on this machine, and count as {OTHER} \
+             unless another member has more of them: in {names}"
         )
     });
     note(&with_few_numbers, &|names| {
         format!(
-            "columns with fewer than {ROWS_MIN} values get no mean from this machine, and are trained on only if another member has more: {names}"
+            "columns with fewer than {ROWS_MIN} values get no mean from this machine, and are \
+             trained on only if another member has more: {names}"
         )
     });
     Withheld { private, notes }

@@ -84,7 +84,8 @@ pub(super) fn choose(
     }
     let expected = model.map(|model| if kinds.is_empty() { model.features } else { kinds.len() });
     // Rows without names may begin with a number, as the model's training rows did.
-    if let Some(expected) = expected.filter(|_| model.is_some_and(|model| model.head.is_numbered))
+    if let Some(expected) = expected
+        && model.is_some_and(|model| model.head.is_numbered)
         && ignored.is_empty()
         && (read.len() == expected + 2 || (read.len() == expected + 1 && count_up(first, &below)))
     {

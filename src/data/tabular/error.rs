@@ -122,7 +122,8 @@ pub enum TableError {
     /// A column that may number the rows, and that predicts the labels.
     #[error(
         "column {column}{name} counts the rows, and the labels follow their order; if it is a row \
-         number, add --ignore-columns {column}; if it is a measurement, add --trust-columns {column}"
+         number, add --ignore-columns {column}; if it is a measurement, add --trust-columns \
+         {column}"
     )]
     Counter {
         /// The column of cells.

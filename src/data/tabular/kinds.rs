@@ -77,7 +77,8 @@ impl TableReader<'_> {
             let found = found.map_err(|unclear| self.unclear(unclear, index))?;
             let unit = evidence.unit().filter(|_| found.kind == Kind::Number);
             self.units.extend(unit.map(|unit| (index, unit.to_owned())));
-            match evidence.remark(&found.kind).filter(|_| self.model.is_none()) {
+            let remark = if self.model.is_none() { evidence.remark(&found.kind) } else { None };
+            match remark {
                 Some(Remark::Note(note)) => {
                     self.notes.push(format!("column {}{} {note}", index + 1, self.name(index)));
                 }

@@ -104,7 +104,8 @@ fn is_sum(total: f64, above: impl Iterator<Item = f64>) -> Option<bool> {
     Some(total.abs() > 2.0 * largest && (total - sum).abs() <= 1e-4 * total.abs())
 }
 
-/// Leaves out a first column of row numbers without a name, as pandas writes it. Says if other columns never change.
+/// Leaves out a first column of row numbers without a name, as pandas writes it. Says if other
+/// columns never change.
 pub(super) fn columns(raw: &mut Raw) {
     let Values::Numbers(values) = &mut raw.values else { return };
     let TableHead { names, kinds, .. } = &mut raw.head;

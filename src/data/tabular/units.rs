@@ -22,15 +22,19 @@ impl TableReader<'_> {
         let Some(ModelInput { head, .. }) = self.model else { return Ok(()) };
         let features = head.names.iter().zip(&self.choice.features);
         for (name, &index) in features.chain(head.label.iter().zip(&self.choice.label)) {
-            let own = if self.choice.has_names { cell(&self.names, index) } else { name };
-            let unit = self.units.get(&index).map(String::as_str).or_else(|| unit_in_name(own));
-            if let Some((own, trained)) = unit.zip(head.unit(name))
-                && !is_same_unit(own, trained)
+            let heading = if self.choice.has_names { cell(&self.names, index) } else { name };
+            let unit = self.units.get(&index).map(String::as_str).or_else(|| unit_in_name(heading));
+            if let Some(unit) = unit
+                && let Some(trained) = head.unit(name)
+                && !is_same_unit(unit, trained)
                 && self.is_compared(index)
             {
-                let [own, trained] = [own, trained].map(excerpt);
-                let name = self.name(index);
-                return Err(TableError::Unit { column: index + 1, name, own, trained });
+                return Err(TableError::Unit {
+                    column: index + 1,
+                    name: self.name(index),
+                    own: excerpt(unit),
+                    trained: excerpt(trained),
+                });
             }
         }
         Ok(())
