@@ -2,7 +2,7 @@
 //!
 //! A run cannot decide any more if too few of its voters are left. Then a new run can begin with the last model
 //! (`rumormill continue`). It has its own identity and voters, and its manifest names the old run. If the old run's key
-//! has signed this, members of the old run follow by themselves. A member does not follow if it has certified more
+//! has signed that manifest, members of the old run follow by themselves. A member does not follow if it has certified more
 //! heights than the new run includes.
 
 use bincode::{Decode, Encode};
@@ -11,6 +11,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::base::id::{NodeId, RunId};
 use crate::base::keys::{Keys, Scheme, Signature};
+use crate::run::manifest::Manifest;
 
 /// The run from which a new run continues, and the height.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, Encode, Decode)]
@@ -20,7 +21,7 @@ pub struct Continuation {
     pub run: RunId,
     /// Number of certified heights that its model includes.
     pub height: u64,
-    /// The signature of the old run's key, if the node that began the new run had this key.
+    /// The old run's key signs the rest of the new manifest, if the node that made it had this key.
     pub signature: Option<Signature>,
 }
 
@@ -34,39 +35,40 @@ pub enum Succession {
     Choose(u64),
 }
 
-fn statement(run: &RunId, height: u64, key: &NodeId, base_hash: &str) -> [u8; 32] {
-    let mut hasher = blake3::Hasher::new_derive_key("rumormill v4 continuation");
-    hasher.update(&run.0).update(&height.to_le_bytes()).update(&key.0).update(base_hash.as_bytes());
-    *hasher.finalize().as_bytes()
-}
-
 impl Continuation {
     /// For a run whose base model comes from a file. Nodes fetch it as they do that of a continued run.
     pub const OF_FILE: Continuation =
         Continuation { run: RunId([0; 32]), height: 0, signature: None };
 
-    /// Whether the old run's key has signed that a run with this key and base model continues the old run.
-    pub fn is_signed(
-        &self,
-        scheme: Scheme,
-        old_key: &NodeId,
-        key: &NodeId,
-        base_hash: &str,
-    ) -> bool {
-        let digest = statement(&self.run, self.height, key, base_hash);
-        self.signature.is_some_and(|signature| scheme.verify(old_key, &digest, &signature))
+    /// Names the old run, without a signature.
+    pub fn new(run: RunId, height: u64) -> Continuation {
+        Continuation { run, height, signature: None }
+    }
+}
+
+impl Manifest {
+    /// This manifest with the signature of the key of the run that it continues. Any later change
+    /// voids the signature, so a former member cannot pass it on with settings of its own.
+    pub fn signed_by(mut self, old_key: &Keys) -> Manifest {
+        let signature = old_key.sign(&self.continuation_digest());
+        if let Some(continuation) = &mut self.continues {
+            continuation.signature = Some(signature);
+        }
+        self
     }
 
-    /// Names the old run, for a new run with this key and base model. The old run's key signs this if it is given.
-    pub fn new(
-        run: RunId,
-        height: u64,
-        key: &NodeId,
-        base_hash: &str,
-        old_key: Option<&Keys>,
-    ) -> Continuation {
-        let signature = old_key.map(|old| old.sign(&statement(&run, height, key, base_hash)));
-        Continuation { run, height, signature }
+    /// Whether this key has [signed](Manifest::signed_by) the manifest.
+    pub(super) fn is_signed_by(&self, old_key: &NodeId, scheme: Scheme) -> bool {
+        let signature = self.continues.and_then(|continuation| continuation.signature);
+        signature.is_some_and(|signature| {
+            scheme.verify(old_key, &self.continuation_digest(), &signature)
+        })
+    }
+
+    fn continuation_digest(&self) -> [u8; 32] {
+        let continues = self.continues.map(|old| Continuation::new(old.run, old.height));
+        let unsigned = Manifest { continues, ..self.clone() };
+        blake3::derive_key("rumormill v26 continuation", &unsigned.run_id().0)
     }
 }
 
@@ -99,16 +101,22 @@ impl TryFrom<String> for Continuation {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::run::manifest::Manifest;
+    use crate::run::manifest::Founders;
 
     #[test]
     fn members_follow_who_has_the_old_key_unless_they_are_beyond() {
         let (old, new) = (Keys::simulated(1), Keys::simulated(2));
         let ours = Manifest { key: Some(old.id()), ..Manifest::template() };
-        let next = |signer: Option<&Keys>, height| Manifest {
-            key: Some(new.id()),
-            continues: Some(Continuation::new(ours.run_id(), height, &new.id(), "", signer)),
-            ..Manifest::template()
+        let next = |signer: Option<&Keys>, height| {
+            let unsigned = Manifest {
+                key: Some(new.id()),
+                continues: Some(Continuation::new(ours.run_id(), height)),
+                ..Manifest::template()
+            };
+            match signer {
+                Some(signer) => unsigned.signed_by(signer),
+                None => unsigned,
+            }
         };
         let meets = |next: &Manifest, certified| next.succeeds(&ours, certified, Scheme::Simulated);
         assert_eq!(meets(&next(Some(&old), 7), 7), Some(Succession::Follow));
@@ -117,14 +125,16 @@ mod tests {
         assert_eq!(meets(&next(None, 7), 3), Some(Succession::Choose(7)));
         let other = Manifest { base_hash: "another model".into(), ..next(Some(&old), 7) };
         assert_eq!(meets(&other, 3), Some(Succession::Choose(7)));
+        let endless = Manifest { founders: Founders::Minimum(99), ..next(Some(&old), 7) };
+        assert_eq!(meets(&endless, 3), Some(Succession::Choose(7)));
         assert_eq!(next(Some(&old), 7).succeeds(&other, 3, Scheme::Simulated), None);
     }
 
     #[test]
     fn a_continuation_reads_back_and_anything_else_is_refused() {
         let keys = Keys::simulated(1);
-        for signer in [None, Some(&keys)] {
-            let continuation = Continuation::new(RunId([3; 32]), 9, &keys.id(), "x", signer);
+        for signature in [None, Some(keys.sign(&[0; 32]))] {
+            let continuation = Continuation { run: RunId([3; 32]), height: 9, signature };
             let text = String::from(continuation);
             assert_eq!(Continuation::try_from(text.clone()), Ok(continuation));
             for wrong in [&text[1..], &format!("{text}:1"), &format!("{text}x"), "", "é:1"] {

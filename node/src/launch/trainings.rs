@@ -176,7 +176,7 @@ impl Member {
     fn make_run(&mut self, session: &Session, keys: &Keys, founders_wait: Time) -> Result<()> {
         let run = &self.plan.file.run;
         let (next, base) = next_manifest(run, session)?;
-        let continues = Continuation::new(run.run_id(), 0, &keys.id(), &next.base_hash, Some(keys));
+        let continues = Continuation::new(run.run_id(), 0);
         let mut earlier_members =
             self.invited_members.take().unwrap_or_else(|| run.earlier_members.clone());
         if next.version < PROTOCOL_VERSION {
@@ -193,6 +193,7 @@ impl Member {
             faulty: None,
             ..next
         };
+        let next = next.signed_by(keys);
         next.check()?;
         enter(&mut self.plan, &next, |path| write_base(path, &next, &base).map(drop))?;
         self.plan.awaited = Some((self.members[0].max(self.members[1]), founders_wait));

@@ -4,7 +4,6 @@ use std::path::Path;
 
 use anyhow::{Context, Result};
 use rumormill::base::id::NodeId;
-use rumormill::base::keys::Keys;
 use rumormill::consensus::ticket::Revocation;
 use rumormill::model::objective::ModelSpec;
 use rumormill::run::continuation::Continuation;
@@ -27,8 +26,6 @@ use crate::storage::identity::{FILE_NAME, Identity};
 pub(crate) struct Sequel<'a> {
     /// The new run's key.
     pub(crate) key: NodeId,
-    /// The old run's key, if it is here.
-    pub(crate) signer: Option<&'a Keys>,
     /// What the old run's creator has revoked. A stuck run has not decided that.
     pub(crate) revoked: &'a [Revocation],
     /// The number of founders.
@@ -39,19 +36,13 @@ pub(crate) struct Sequel<'a> {
 
 impl Sequel<'_> {
     /// The manifest of a run that goes on from the model of `old`, with the newest rules. The user is told what else differs.
-    /// It has `usual_steps` per member, unless others were asked for.
+    /// It has `usual_steps` per member, unless others were asked for. The caller signs it.
     pub(crate) fn of(&self, old: &Replayed, usual_steps: u64) -> Result<Manifest> {
         let (steps, keeps_end) =
             (self.asked_steps.unwrap_or(usual_steps), self.asked_steps.is_none());
         let Replayed { file: RunFile { run, .. }, prepared, state, protocol, .. } = old;
         let (base_hash, per_round) = (prepared.task.hash_of(state), u64::from(run.local_steps()));
-        let continues = Continuation::new(
-            run.run_id(),
-            protocol.certified(),
-            &self.key,
-            &base_hash,
-            self.signer,
-        );
+        let continues = Continuation::new(run.run_id(), protocol.certified());
         let (step, rounds) = (
             (protocol.learning_rate() * f64::from(1 << 24)).round().max(1.0),
             steps.div_ceil(per_round),

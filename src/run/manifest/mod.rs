@@ -494,23 +494,17 @@ impl Manifest {
     pub fn succeeds(&self, ours: &Manifest, certified: u64, scheme: Scheme) -> Option<Succession> {
         let continuation =
             self.continues.filter(|continuation| continuation.run == ours.run_id())?;
-        let (key, old_key) = (self.key?, ours.key);
-        let is_signed =
-            old_key.is_some_and(|old| continuation.is_signed(scheme, &old, &key, &self.base_hash));
+        let is_signed = ours.key.is_some_and(|key| self.is_signed_by(&key, scheme));
         let follows = is_signed && certified <= continuation.height;
         Some(if follows { Succession::Follow } else { Succession::Choose(continuation.height) })
     }
 
     /// Whether the creator of the run `ours` trains on in this one, with the same tickets.
     pub fn is_next_of(&self, ours: &Manifest) -> bool {
-        let is_signed = |key| {
-            self.continues
-                .is_some_and(|own| own.is_signed(Scheme::Ed25519, &key, &key, &self.base_hash))
-        };
         self.tickets_of.is_some()
             && self.run_id() != ours.run_id()
             && (self.key, self.ticket_id()) == (ours.key, ours.ticket_id())
-            && ours.key.is_some_and(is_signed)
+            && ours.key.is_some_and(|key| self.is_signed_by(&key, Scheme::Ed25519))
     }
 
     /// Whether this is such a run, with another project.

@@ -64,11 +64,13 @@ pub(crate) fn run(args: &ContinueArgs) -> Result<u8> {
     let sequel = Sequel {
         revoked: &revoked,
         key: key.node_id(),
-        signer: old_key.as_ref(),
         members: args.members,
         asked_steps: args.rounds,
     };
-    let manifest = sequel.of(&old, left)?;
+    let mut manifest = sequel.of(&old, left)?;
+    if let Some(old_key) = &old_key {
+        manifest = manifest.signed_by(old_key);
+    }
     manifest.check()?;
     tell_changes(run, &manifest);
     let Replayed { file, id, state, .. } = old;

@@ -7,7 +7,7 @@ use rumormill::base::keys::Scheme;
 use rumormill::protocol::Protocol;
 use rumormill::protocol::message::{Refusal, Request, Response, Start};
 use rumormill::run::continuation::Succession;
-use rumormill::run::manifest::{Difference, Founders, Manifest};
+use rumormill::run::manifest::{Difference, Manifest};
 use tracing::{error, info, warn};
 
 use crate::daemon::peers::state::{OTHERS_MAX, Peers};
@@ -110,16 +110,13 @@ impl Peers {
             return;
         }
         let succession = theirs.succeeds(ours, certified, Scheme::Ed25519);
-        if succession == Some(Succession::Follow)
-            && needs_its_key(theirs, ours)
-            && sync.checkpoints.is_some()
-        {
+        if succession == Some(Succession::Follow) && sync.checkpoints.is_some() {
             return sync.follow(network, peer, theirs);
         }
         if self.note_other_run(peer) {
             match (succession, ours.difference(theirs)) {
                 (Some(Succession::Choose(height)), _) if height >= certified => warn!(
-                    "{} takes part in a run that continues this one, but was made without this run's run.key. This node stays. If you trust that node, \
+                    "{} takes part in a run that continues this one, but this run's run.key has not signed its settings. This node stays. If you trust that node, \
  ask it for a ticket, and use `rumormill join` with another --data-dir",
                     name_of(&peer)
                 ),
@@ -189,29 +186,5 @@ fn tell(network: &Network, node: &NodeId, text: &str) {
         error!("{text}");
     } else {
         info!("{text}");
-    }
-}
-
-/// Whether a run that continues `ours` can only be started and opened by the holder of its key.
-///
-/// The old key's signature covers the new key and the base model, but no other setting. A former
-/// member could pass the manifest on with founders of its own choice.
-fn needs_its_key(theirs: &Manifest, ours: &Manifest) -> bool {
-    matches!(theirs.founders, Founders::Minimum(_)) && (theirs.is_private() || !ours.is_private())
-}
-
-#[cfg(test)]
-mod tests {
-    use rumormill::run::manifest::Admission;
-
-    use super::*;
-
-    #[test]
-    fn no_node_follows_a_manifest_that_names_its_founders_or_opens_the_run() {
-        let ours = Manifest { admission: Admission::Invited, ..Manifest::template() };
-        let open = Manifest { admission: Admission::Open, ..ours.clone() };
-        let named = Manifest { founders: Founders::Members(vec![NodeId([1; 32])]), ..ours.clone() };
-        assert!(needs_its_key(&ours, &ours) && needs_its_key(&open, &open));
-        assert!(!needs_its_key(&open, &ours) && !needs_its_key(&named, &ours));
     }
 }

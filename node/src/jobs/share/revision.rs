@@ -5,7 +5,6 @@
 use std::path::Path;
 
 use anyhow::{Context, Result, bail};
-use rumormill::run::continuation::Continuation;
 use rumormill::run::manifest::{Admission, Manifest};
 
 use super::args::ShareArgs;
@@ -138,9 +137,7 @@ pub(super) fn fit(plan: &mut Launch, path: &Path, session: &Session) -> Result<(
     let (keys, from) =
         run_key::find(path, run)?.zip(run.continues).context("the run's key is missing")?;
     let (next, base) = next_manifest(run, session)?;
-    let continues =
-        Continuation::new(from.run, from.height, &keys.id(), &next.base_hash, Some(&keys));
-    plan.file.run = Manifest { continues: Some(continues), ..next };
+    plan.file.run = Manifest { continues: Some(from), ..next }.signed_by(&keys);
     plan.file.run.check()?;
     write_base(&plan.directory.join("base.safetensors"), &plan.file.run, &base)?;
     write_atomically(&plan.directory.join("run.toml"), plan.file.render()?)?;

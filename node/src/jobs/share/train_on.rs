@@ -65,7 +65,6 @@ pub(super) fn begin(
     let sequel = Sequel {
         revoked: &revoked,
         key: keys.id(),
-        signer: Some(&keys),
         members: args.members.unwrap_or(founders),
         asked_steps: args.settings.rounds,
     };
@@ -81,6 +80,7 @@ pub(super) fn begin(
     if next.admission == Admission::Open {
         next.admission = admission;
     }
+    let next = next.signed_by(&keys);
     next.check()?;
     tell_changes(run, &next);
     follow(&directory, old.file.node.clone(), &next, |path| {
