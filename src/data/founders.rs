@@ -87,14 +87,14 @@ pub fn have_other_classes(founders: &[Founder]) -> bool {
     };
     let united = classes::united(founders.iter().map(|founder| &founder.summary));
     let all: Vec<_> = united.iter().map(shares).collect();
-    let foreign = |own: &BTreeMap<String, f64>, other: &BTreeMap<String, f64>| {
-        let foreign = own.iter().filter(|(class, _)| !other.contains_key(*class));
+    let foreign = |site: &BTreeMap<String, f64>, other: &BTreeMap<String, f64>| {
+        let foreign = site.iter().filter(|(class, _)| !other.contains_key(*class));
         foreign.map(|(_, share)| share).sum::<f64>()
     };
-    all.iter().any(|own| {
+    all.iter().any(|site| {
         let unlike = all
             .iter()
-            .filter(|other| foreign(own, other) > EXTRA_MAX || foreign(other, own) > LACKING_MAX);
+            .filter(|other| foreign(site, other) > EXTRA_MAX || foreign(other, site) > LACKING_MAX);
         2 * unlike.count() >= all.len()
     })
 }

@@ -37,10 +37,12 @@ impl ValueAttack {
         learner.train_ahead(self.flipped.as_deref())
     }
 
-    /// Replaces the record of a round, and gives all others the worst rating. `honest` are the residuals of honest members in its fragment. If none are
+    /// Replaces the record of a round, gives all others the worst rating, and denies any harm.
+    /// `honest` are the residuals of honest members in its fragment. If none are
     /// known, the liar's own stands for them.
     pub fn forge(&mut self, member: &Member, job: &Job, honest: &[&[f32]], trained: &mut Trained) {
         trained.ratings = Ratings::new(job.rated.iter().map(|_| Some(-1.0)));
+        trained.is_harmed = false;
         let Some(record) = &mut trained.record else { return };
         let (codec, own) = (member.codec(job), member.residual(job.plan.fragment));
         let honest = if honest.is_empty() { &[own] } else { honest };

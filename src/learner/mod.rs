@@ -19,11 +19,13 @@ use std::time::Duration;
 
 use crate::base::id::{NodeId, Round, RunId};
 use crate::base::sample::{KeyedRng, minibatch};
+use crate::data::balance::class_counts;
 use crate::model::direction::Basis;
-use crate::model::objective::{Evaluation, Objective, Scratch, Split};
+use crate::model::objective::{Evaluation, Goals, Objective, Scratch, Split};
 use crate::model::params::{State, Update};
 use crate::run::manifest::Manifest;
 use crate::sparse::built_in::BuiltIn;
+use crate::sparse::harm::HarmWatch;
 use crate::sparse::job::{Job, Trained};
 use crate::sparse::member::Member;
 use crate::sparse::orthogonal::Orthogonalizer;
@@ -72,6 +74,23 @@ pub struct Task {
     pub threads: usize,
 }
 
+/// The watch of a member's losses, if some members have other classes than most.
+fn harm_watch(manifest: &Manifest, objective: &dyn Objective) -> Option<HarmWatch> {
+    let fit = &manifest.sparse.as_ref()?.fit;
+    if !fit.has_other_classes() {
+        return None;
+    }
+    let schema = manifest.schema.as_ref()?;
+    let Some(Goals::Classes(labels)) = objective.goals() else {
+        // Without its labels, a member assumes that it has only one class.
+        return Some(HarmWatch::new(fit, 1.0 / schema.classes.len() as f64));
+    };
+    let counts = class_counts(labels.iter().copied(), schema.classes.len());
+    let held = schema.classes.iter().zip(counts).filter(|(_, count)| *count > 0);
+    let held: f64 = held.map(|((_, rows), _)| *rows as f64).sum();
+    Some(HarmWatch::new(fit, (held / schema.rows as f64).min(1.0)))
+}
+
 /// A model that learns.
 pub struct Learner {
     basis: Basis,
@@ -94,6 +113,8 @@ pub struct Learner {
     rater: Rater,
     /// Its weights, optimizer and residual, if the run has the sparse method.
     sparse: Option<BuiltIn>,
+    /// Its losses, if some members have other classes than most.
+    harm: Option<HarmWatch>,
 }
 
 impl Replica for Learner {
@@ -136,7 +157,9 @@ impl Learner {
         let multiplications = objective.step_multiplications(manifest.batch);
         let orthogonalizer = Orthogonalizer::new(base.layout(), multiplications)
             .filter(|_| manifest.orthogonalizes());
+        let harm = harm_watch(manifest, &*objective);
         let mut learner = Learner {
+            harm,
             basis: manifest.basis(),
             projecting: Projecting::new(manifest, &*objective, &base),
             rater: Rater::default(),
@@ -234,6 +257,9 @@ impl Learner {
     /// # Panics
     /// If the run has another method.
     pub fn train(&mut self, job: &Job, objective: Option<&dyn Objective>) -> Trained {
+        let loss = self.harm.is_some().then(|| self.train_loss());
+        let is_harmed =
+            self.harm.as_mut().zip(loss).is_some_and(|(watch, loss)| watch.observe(loss));
         let due = self.share * f64::from(job.steps);
         let steps = due.ceil() as u16;
         let rows = self.rows.as_deref().map(Vec::as_slice);
@@ -245,7 +271,8 @@ impl Learner {
             let (rows, seed) = (&drawn[step * *batch..][..*batch], seed.wrapping_add(step as u64));
             backward(objective, weights, (rows, seed), gradient, scratch)
         };
-        sparse.as_mut().expect("the run's method asks").train(job, due, state, backward)
+        let member = sparse.as_mut().expect("the run's method asks");
+        Trained { is_harmed, ..member.train(job, due, state, backward) }
     }
 
     /// Takes a step of the sparse method while the last record travels. Returns `false` if the member must wait for its next job.

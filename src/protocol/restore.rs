@@ -203,8 +203,14 @@ mod tests {
         };
         let (mut before, mut after, mut log) = (new(), new(), Vec::new());
         let (round, now) = next_job(&mut before, &mut log);
-        let empty =
-            Trained { round, steps: 0, record: None, ratings: Default::default(), own_loop: None };
+        let empty = Trained {
+            round,
+            steps: 0,
+            record: None,
+            ratings: Default::default(),
+            is_harmed: false,
+            own_loop: None,
+        };
         before.handle(Input::Trained(empty), now, &mut log);
         for output in log {
             if let Output::Record(entry) = output {

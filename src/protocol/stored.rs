@@ -128,6 +128,7 @@ mod tests {
                                 steps: job.steps,
                                 record: Some(Blob::new(job.round.0, vec![61; len])),
                                 ratings: Default::default(),
+                                is_harmed: false,
                                 own_loop: None,
                             }));
                         }

@@ -125,6 +125,7 @@ impl Trainer for Bookkeeper {
             round: job.round,
             steps: job.steps,
             ratings: Default::default(),
+            is_harmed: false,
             own_loop: None,
             record: job.sends.then(|| Blob::new(job.round.0, bytes.collect())),
         }

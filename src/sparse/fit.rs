@@ -8,10 +8,6 @@ use std::ops::RangeInclusive;
 use serde::ser::SerializeMap;
 use serde::{Deserialize, Serialize, Serializer};
 
-/// No two cosines are further apart. With this [`Fit::trust_gap`], no member is left out for its
-/// trust.
-pub const TRUST_GAP_MAX: f64 = 2.0;
-
 /// Declares [`Fit`]. Each field has its default and its range.
 macro_rules! fit {
     ($($(#[$doc:meta])* $name:ident: $type:ty = $default:expr, $range:expr;)*) => {
@@ -108,6 +104,12 @@ fit! {
     gain_records_max: f64 = 4.0, 1.0..=16.0;
     /// If members may lie, records are clipped to this multiple of the median norm.
     median_clip: f64 = 1.0, 1.0..=1000.0;
+    /// If some members have other classes than most, records are clipped to this multiple instead,
+    /// until members report [harm](super::harm). It is 0 in other runs.
+    other_classes_clip: f64 = 0.0, 0.0..=1000.0;
+    /// The clip grows to that multiple in this many rounds, and harm must last as long. With 5,
+    /// honest sites whose classes overlap are taken for liars in long runs.
+    harm_rounds: u16 = 10, 1.0..=65535.0;
     /// In each block, a robust update clips a record to this multiple of the median norm. Otherwise, an attacker could spend its whole
     /// norm on one sensitive tensor.
     block_clip: f64 = 3.0, 1.0..=1000.0;
@@ -116,7 +118,7 @@ fit! {
     /// A member is left out if its trust is lower than the median by this part of the median.
     trust_margin: f64 = 0.5, 0.0..=10.0;
     /// It must also be lower by this much. Honest members whose rows differ hardly agree, so their median trust is near zero.
-    trust_gap: f64 = 0.0, 0.0..=TRUST_GAP_MAX;
+    trust_gap: f64 = 0.0, 0.0..=2.0;
     /// And by this much, divided by the root of a fragment's parameters. The cosines of small fragments differ by chance.
     trust_noise: f64 = 0.0, 0.0..=1000.0;
     /// Only protocol 21: with 1, a member has a trust for each fragment. With 0, it has one for all.
@@ -164,6 +166,11 @@ fit! {
 }
 
 impl Fit {
+    /// Whether some members have other classes than most, so that all report [harm](super::harm).
+    pub fn has_other_classes(&self) -> bool {
+        self.other_classes_clip > 0.0
+    }
+
     /// The keys that are set here, and that only the judge of protocol 21 reads.
     pub fn retired_keys(&self) -> Vec<&'static str> {
         let usual = Fit::default();

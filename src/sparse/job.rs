@@ -129,6 +129,8 @@ pub struct Trained {
     pub record: Option<Blob>,
     /// How the job's rated records agree with this member's residual.
     pub ratings: Ratings,
+    /// Whether the agreed model has [harmed](crate::sparse::harm) it.
+    pub is_harmed: bool,
     /// What a member knows that takes steps without the protocol: with a script, or with overlap.
     pub own_loop: Option<LoopReport>,
 }

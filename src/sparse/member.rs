@@ -58,7 +58,7 @@ impl OpenRound {
     /// The result of this round if the member sends nothing.
     pub fn skipped(&self) -> Trained {
         let (round, ratings) = (self.job.round, self.ratings);
-        Trained { round, steps: 0, record: None, ratings, own_loop: None }
+        Trained { round, steps: 0, record: None, ratings, is_harmed: false, own_loop: None }
     }
 }
 

@@ -25,6 +25,7 @@ pub mod finding;
 pub mod fit;
 pub mod fragment;
 pub mod gram;
+pub mod harm;
 pub mod job;
 pub mod judge;
 mod lookahead;

@@ -61,6 +61,7 @@ fn a_commitment_is_root_steps_times_report_minibatch_and_ratings() {
     let commitment = Commitment {
         gain: 0,
         seeds: 0,
+        is_harmed: false,
         root: Some([9; 32]),
         steps: 0x0102,
         timing: Timing { step_s: 0.5, latency_s: 0.25, byte_s: 2.0 },

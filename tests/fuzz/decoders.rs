@@ -201,6 +201,7 @@ fn measured(output: Output) -> Option<Input> {
                 round: job.round,
                 steps: job.steps,
                 ratings: Default::default(),
+                is_harmed: false,
                 own_loop: None,
                 record: Some(record),
             }))
@@ -292,6 +293,7 @@ fn record(bytes: &[u8]) {
             duty: &Duty { voters: members.clone(), members, tolerance: None },
             claims: &[0, 1, 2, 3].map(claim),
             products: &comparison.run().of(&blobs.each_ref().map(Blob::id)).expect("compared"),
+            height: 0,
             planned_steps: 1,
             fragment: Default::default(),
             parameters: base.layout().dim(),

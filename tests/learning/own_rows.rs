@@ -52,6 +52,25 @@ fn sites_with_a_class_of_their_own_are_not_left_out() {
 
 #[test]
 #[ignore = "longer: takes a few seconds"]
+fn a_liar_with_long_records_does_not_ruin_sites_with_other_classes() {
+    let common = &[0, 1, 2, 3];
+    let (home, flags) = sites(&[common, common, common, &[4]]);
+    let flags = flags.replace(" --model softmax", "");
+    let honest = simulate(&home, &flags);
+    let attacked = simulate(&home, &format!("{flags} --faulty @0:scaled-sign-flip"));
+    assert!(attacked.accuracy > honest.accuracy - 0.1, "{attacked:?} {honest:?}");
+}
+
+#[test]
+fn a_method_that_would_leave_out_sites_with_other_classes_asks_for_a_choice() {
+    let common = &[0, 1, 2, 3];
+    let (home, flags) = sites(&[common, common, common, &[4]]);
+    let refused = home.run(&format!("local {flags} --method spsa"), 1);
+    assert!(refused.stderr.contains("--selection mean if all members trust"), "{refused:#?}");
+}
+
+#[test]
+#[ignore = "longer: takes a few seconds"]
 fn a_liar_among_alike_sites_is_left_out() {
     let (home, flags) = sites(&[&[0, 1, 2, 3][..]; 4]);
     assert_eq!(simulate(&home, &format!("{flags} --faulty 1:sign-flip")).left_out.len(), 1);

@@ -2,7 +2,6 @@
 
 use rumormill::aggregation::Rule;
 use rumormill::run::manifest::Manifest;
-use rumormill::sparse::fit::TRUST_GAP_MAX;
 use rumormill::subspace::audit::DOUBTERS_MIN;
 use rumormill::subspace::projected_gradient::Gradient;
 use rumormill_topology::rate::RateScheme;
@@ -11,7 +10,6 @@ use rumormill_topology::rate::RateScheme;
 pub(crate) fn defenses(manifest: &Manifest) -> Vec<String> {
     let mut names = Vec::new();
     match manifest.subspace.selection {
-        _ if only_clips(manifest) => {}
         _ if manifest.sparse.as_ref().is_some_and(|sparse| sparse.monna) => {
             names.push("MoNNA".into())
         }
@@ -27,12 +25,6 @@ pub(crate) fn defenses(manifest: &Manifest) -> Vec<String> {
         names.push("audits".into());
     }
     names
-}
-
-/// Whether a run of the sparse method clips its records, but leaves out no member for disagreeing.
-pub(crate) fn only_clips(manifest: &Manifest) -> bool {
-    let sparse = manifest.sparse.as_ref();
-    sparse.is_some_and(|sparse| sparse.monna && sparse.fit.trust_gap >= TRUST_GAP_MAX)
 }
 
 /// One line about a run whose nodes on this machine compute these `gradients`. `members` is `None`
@@ -61,9 +53,6 @@ pub(crate) fn ingredients(
     };
     let by = defenses(manifest).join(" and ");
     let defense = match members {
-        _ if only_clips(manifest) && members.is_none_or(|members| members >= 4) => {
-            "only clipping, because the members have other classes".into()
-        }
         _ if by.is_empty() && manifest.sparse.is_none() => "only clipping".into(),
         _ if by.is_empty() || manifest.faulty == Some(0) => "none against liars".into(),
         Some(..4) => "none against liars, which takes four members".into(),

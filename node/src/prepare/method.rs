@@ -8,7 +8,7 @@ use rumormill::model::cross_validation::WIDE;
 use rumormill::model::objective::ModelSpec;
 use rumormill::run::manifest::{Manifest, MethodKind};
 use rumormill::sparse::adamw::usual_rate;
-use rumormill::sparse::fit::{Fit, TRUST_GAP_MAX};
+use rumormill::sparse::fit::Fit;
 use rumormill::sparse::orthogonal::Orthogonalizer;
 use rumormill::sparse::settings::Sparse;
 use rumormill::subspace::learning_rate::{LocalStepsChoice, StepChoice};
@@ -191,13 +191,14 @@ pub(super) fn for_sites(manifest: &mut Manifest) {
     };
 }
 
-/// Keeps sites with other classes in a run. Their records oppose the others' as a liar's do, so
-/// trust would leave them out. All records are still clipped.
+/// Keeps sites with other classes in a run, unless members report [harm](rumormill::sparse::harm).
 pub(super) fn for_other_classes(manifest: &mut Manifest) {
     if let Some(sparse) = &mut manifest.sparse {
-        sparse.fit.trust_gap = TRUST_GAP_MAX;
-        sparse.fit.median_clip = OTHER_CLASSES_CLIP;
+        sparse.fit.other_classes_clip = OTHER_CLASSES_CLIP;
         sparse.fit.block_clip = OTHER_CLASSES_CLIP;
+        // A short run could make up neither for slow widening nor for a liar that is found late.
+        let part = (manifest.rounds / 8).clamp(2, sparse.fit.harm_rounds.into());
+        sparse.fit.harm_rounds = part as u16;
     }
 }
 

@@ -18,6 +18,7 @@ use rumormill::run::manifest::{
     Admission, DataMode, Founders, LocalSteps, Manifest, MethodKind, SLOTS_MAX, Subspace, early_s,
     usual_rounds_per_height,
 };
+use rumormill::sparse::judge::COMPARED_MIN;
 use rumormill::spsa::size;
 use rumormill::subspace::calibrate::{RangeTest, TRIALS, scales};
 use rumormill::subspace::learning_rate::{LocalStepsChoice, StepChoice};
@@ -165,6 +166,17 @@ impl RunDescription {
         };
         let loading_s = began.elapsed().as_secs_f64();
         let method = method.unwrap_or_else(|| method::usual(&loaded, schema.is_some()));
+        if has_other_classes && founders.count() >= COMPARED_MIN {
+            ensure!(
+                method == MethodKind::Sparse,
+                "some members have other classes than most, and this method's defense would take them for liars. Use \
+                 --method sparse, which can tell them apart, or add --selection mean if all members trust each other"
+            );
+            say!(
+                "some members have other classes than most, and look like liars. So the defense leaves a member out only \
+                 after the common model has become clearly worse on the rows of several"
+            );
+        }
         let base_halvings = defaults::base_halvings(self, &loaded, method, choice);
         loaded.task.base.shrink_first(base_halvings);
         if method == MethodKind::Sparse {
@@ -384,8 +396,8 @@ impl RunDescription {
         };
         let public = self.shards == Shards::Public;
         let members = founders.count();
-        // With fewer members, no faulty one can be told from the others. Nor can it be told from an
-        // honest one with other classes.
+        // With fewer members, no faulty one can be told from the others. The rules of this
+        // selection would also leave out an honest one with other classes.
         let is_robust =
             !has_other_classes && (self.is_spsa() || self.is_defended || (!public && members >= 4));
         let selection =

@@ -155,15 +155,8 @@ impl RunDescription {
                  --method sparse --selection mean"
             );
         }
-        let members = rows.founders.len();
         let mut settled = rows.settle()?;
         settled.has_other_classes &= self.selection.is_none();
-        if settled.has_other_classes && members >= COMPARED_MIN {
-            say!(
-                "some members have other classes than most, and the defense would take them for liars. So this run only clips \
-                 updates, leaves out no member for disagreeing, and withstands no liar"
-            );
-        }
         Ok(Some(settled))
     }
 }

@@ -55,7 +55,7 @@ impl Tolerance {
             breaking: breaking(liars),
             by_consensus: defense.votes,
             by_rule: defense.updates,
-            defense: if defense.only_clips { "clipping".into() } else { defense.by.join(" with ") },
+            defense: defense.by.join(" with "),
             smallest_cut: smallest_cut
                 .map(|cut| cut.iter().map(|&node| label(topology, node)).collect()),
             honest_groups: parts_without(topology, |node| liars.contains_key(&node)),

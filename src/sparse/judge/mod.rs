@@ -10,9 +10,12 @@
 //! 2. `size`: a record is clipped to the norm that the references lead to expect of its steps.
 //! 3. `trust`: a member must agree with its nearest neighbors. Two or three have too few neighbors, and must only not undo each other's
 //!    work (`direction`).
+//!
+//! If some members have `other_classes` than most, the last two are strict only once members report harm.
 
 mod direction;
 mod mean;
+mod other_classes;
 mod quorum;
 mod size;
 #[cfg(test)]
@@ -46,6 +49,8 @@ const STRIKES_MAX: u8 = 2;
 pub struct Round<'a> {
     /// The run's fitted numbers.
     pub fit: &'a Fit,
+    /// The number of rounds before it.
+    pub height: u64,
     /// The members on duty.
     pub duty: &'a Duty,
     /// What each member has signed, by origin.
@@ -77,6 +82,8 @@ pub struct Claim {
     pub rated_at: Option<usize>,
     /// How far its loss has fallen, in percent. Zero if that is not known.
     pub gain: u8,
+    /// Whether the agreed model has [harmed](crate::sparse::harm) it.
+    pub is_harmed: bool,
     /// Whether its script is so far behind the run, or ahead of it, that it trains another model.
     pub is_off_schedule: bool,
     /// Whether it is that far ahead. Its record then takes back what it has declined of the slower scripts' updates.
@@ -134,7 +141,7 @@ pub struct Ruling {
 pub fn judge(round: &Round<'_>, memory: &mut [Memory]) -> Verdict {
     let mut duty = round.duty.clone();
     let cleared = direction::prefer_the_learner(round, &mut duty.members, memory);
-    let round = &Round { duty: &duty, ..*round };
+    let round = &Round { duty: &duty, fit: &other_classes::fit(round), ..*round };
     let verdict = match quorum::references(round, memory) {
         Some(references) => weigh(round, references, memory),
         None => {

@@ -19,6 +19,7 @@ struct Member {
     /// Its rating of all others, if it lies about them.
     rating: Option<f64>,
     gain: u8,
+    is_harmed: bool,
     is_off_schedule: bool,
     leads: bool,
 }
@@ -31,6 +32,7 @@ const USUAL: Member = Member {
     has_far_buffers: false,
     rating: None,
     gain: 0,
+    is_harmed: false,
     is_off_schedule: false,
     leads: false,
 };
@@ -46,6 +48,10 @@ fn sized(norm: f64, steps: u16) -> Member {
 
 /// Judges a round of members, of which the first `voters` vote.
 fn verdict(members: &[Member], voters: usize, memory: &mut [Memory]) -> Verdict {
+    verdict_with(&Fit::default(), members, voters, memory)
+}
+
+fn verdict_with(fit: &Fit, members: &[Member], voters: usize, memory: &mut [Memory]) -> Verdict {
     let all = || 0..members.len();
     let matrix = |cell: &dyn Fn(Member, Member, bool) -> f64| {
         all().map(|a| all().map(|b| cell(members[a], members[b], a == b)).collect()).collect()
@@ -68,6 +74,7 @@ fn verdict(members: &[Member], voters: usize, memory: &mut [Memory]) -> Verdict 
             ratings: Ratings::new(all().map(rating).filter(|_| own.steps > 0)),
             rated_at: Some(at),
             gain: own.gain,
+            is_harmed: own.is_harmed,
             is_off_schedule: own.is_off_schedule,
             leads: own.leads,
         }
@@ -76,7 +83,8 @@ fn verdict(members: &[Member], voters: usize, memory: &mut [Memory]) -> Verdict 
     let voters = origins[..voters].to_vec();
     origins.sort_by_key(|own| memory[own.index()].finding.is_some_and(Finding::leaves_out));
     let round = Round {
-        fit: &Fit::default(),
+        fit,
+        height: 100,
         duty: &Duty { members: origins, voters, tolerance: None },
         claims: &Vec::from_iter(members.iter().enumerate().map(claim)),
         products: &products,
@@ -341,4 +349,17 @@ proptest! {
             prop_assert!(memory.iter().flat_map(numbers).all(f32::is_finite));
         }
     }
+}
+
+#[test]
+fn a_member_with_other_classes_counts_in_full_until_more_members_than_may_lie_report_harm() {
+    let fit = Fit { other_classes_clip: 6.0, ..Fit::default() };
+    let harmed = Member { is_harmed: true, ..USUAL };
+    let other = Member { norm: Some(4.0), ..OPPOSES };
+    let factor = |members: [Member; 4]| {
+        weight(&verdict_with(&fit, &members, 4, &mut [Memory::default(); 4]), 3).0
+    };
+    assert_eq!(factor([USUAL, USUAL, USUAL, other]), 1.0);
+    assert_eq!(factor([harmed, USUAL, USUAL, other]), 1.0);
+    assert_eq!(factor([harmed, harmed, USUAL, other]), 0.0);
 }

@@ -6,7 +6,7 @@ use rumormill::protocol::Protocol;
 use rumormill::run::manifest::Manifest;
 use serde::{Deserialize, Serialize};
 
-use crate::config::ingredients::{defenses, only_clips};
+use crate::config::ingredients::defenses;
 
 /// The Byzantine members that a run withstands now.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
@@ -20,10 +20,6 @@ pub struct Defense {
     /// Whether each member's influence is bounded even so, as with a black box.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_bounded: bool,
-    /// Whether updates are only clipped, because honest members with other classes would be left
-    /// out.
-    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub only_clips: bool,
 }
 
 impl Defense {
@@ -37,7 +33,6 @@ impl Defense {
             updates,
             by,
             is_bounded: manifest.is_black_box(),
-            only_clips: only_clips(manifest),
         }
     }
 
@@ -53,9 +48,6 @@ impl fmt::Display for Defense {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let (by, votes, updates) = (self.by.join(" and "), self.votes, self.updates);
         match updates {
-            _ if self.only_clips => f.write_str(
-                "cannot tell a liar from a member with other classes; with four members or more, it clips each update",
-            ),
             _ if by.is_empty() && self.is_bounded => {
                 f.write_str("bounds each member's influence, but cannot tell a liar from noise")
             }
@@ -80,8 +72,6 @@ impl fmt::Display for Defense {
 #[cfg(test)]
 mod tests {
     use rumormill::aggregation::Rule;
-    use rumormill::sparse::fit::TRUST_GAP_MAX;
-    use rumormill::sparse::settings::Sparse;
 
     use super::*;
     use rumormill::run::manifest::Subspace;
@@ -110,14 +100,5 @@ mod tests {
             ..run
         };
         assert!(text(&blind, 7, 7).ends_with("plain mean of all updates, so no member may lie"));
-    }
-
-    #[test]
-    fn a_run_that_only_clips_claims_to_withstand_no_liar() {
-        let mut sparse = Sparse::new(vec![100], 100, false);
-        sparse.fit.trust_gap = TRUST_GAP_MAX;
-        let defense = Defense::new(&Manifest::template().with_sparse(sparse), 7, 7);
-        assert_eq!(defense.updates, 0);
-        assert!(defense.to_string().starts_with("cannot tell a liar"), "{defense}");
     }
 }

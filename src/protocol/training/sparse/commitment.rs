@@ -31,6 +31,9 @@ pub struct Commitment {
     pub gain: u8,
     /// See [`LoopReport::seeds`](crate::sparse::job::LoopReport::seeds).
     pub seeds: u16,
+    /// Whether the agreed model has [harmed](crate::sparse::harm) it. Only a built-in model can tell. It
+    /// has no `progress`, so a byte of 1 in that place says so.
+    pub is_harmed: bool,
 }
 
 impl Commitment {
@@ -43,7 +46,8 @@ impl Commitment {
             + if manifest.has_progress() {
                 Progress::LEN + 3 * usize::from(manifest.ruleset().sparse.stated_gains)
             } else {
-                0
+                let sparse = manifest.sparse.as_ref();
+                usize::from(sparse.is_some_and(|sparse| sparse.fit.has_other_classes()))
             }
     }
 
@@ -63,6 +67,7 @@ impl Commitment {
             .chain(self.report.encode())
             .chain(self.minibatch.to_le_bytes())
             .chain(ratings)
+            .chain(self.is_harmed.then_some(1))
             .chain(self.progress.iter().flat_map(Progress::bytes))
             .chain(self.progress.and(Some(self.gain)).filter(|gain| *gain > 0 || self.seeds > 0))
             .chain(
@@ -76,7 +81,9 @@ impl Commitment {
 
     /// `None` if the bytes have another size.
     pub fn decode(bytes: &[u8]) -> Option<Commitment> {
-        let (bytes, progress) = bytes.split_first_chunk::<{ Commitment::LEN }>()?;
+        let (bytes, tail) = bytes.split_first_chunk::<{ Commitment::LEN }>()?;
+        let is_harmed = tail == [1];
+        let progress = if is_harmed { &[] } else { tail };
         let (progress, gain, seeds) = match progress.split_at_checked(Progress::LEN) {
             Some((progress, &[gain])) => (progress, gain, 0),
             Some((progress, &[gain, low, high])) => {
@@ -99,6 +106,7 @@ impl Commitment {
             progress,
             gain,
             seeds,
+            is_harmed,
         })
     }
 }

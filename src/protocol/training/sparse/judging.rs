@@ -99,6 +99,7 @@ impl Decided<'_> {
         let (sparse, plan) = (self.agreed.sparse, self.settings.sparse().plan);
         let round = Round {
             fit: &sparse.fit,
+            height: self.settings.height,
             duty,
             claims: &Vec::from_iter(self.origins().map(|origin| self.claim(origin))),
             products,
@@ -132,6 +133,7 @@ impl Decided<'_> {
             ratings: self.commitment(origin).map(|own| own.ratings).unwrap_or_default(),
             rated_at: self.rated_place(origin),
             gain: self.commitment(origin).map_or(0, |own| own.gain),
+            is_harmed: self.commitment(origin).is_some_and(|sent| sent.is_harmed),
             is_off_schedule: self.is_off_schedule(origin),
             leads: self.agreed.manifest.ruleset().sparse.excused_leads && self.leads(origin),
         }

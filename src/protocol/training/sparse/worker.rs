@@ -478,6 +478,7 @@ impl Worker {
     /// Makes the commitment of the lowest open round.
     fn report(&mut self, node: Context<'_>, trained: Option<Trained>, round_s: f64, now: Time) {
         let own_loop = trained.as_ref().and_then(|trained| trained.own_loop).unwrap_or_default();
+        let is_harmed = trained.as_ref().is_some_and(|trained| trained.is_harmed);
         let (root, steps, ratings) = trained.map_or_else(Default::default, |trained| {
             (trained.record.map(|record| record.id().root), trained.steps, trained.ratings)
         });
@@ -509,6 +510,7 @@ impl Worker {
                 steps,
                 timing,
                 ratings,
+                is_harmed,
                 progress,
                 gain: own_loop.gain * u8::from(manifest.ruleset().sparse.stated_gains),
                 seeds: own_loop.seeds * u16::from(manifest.ruleset().sparse.stated_gains),
