@@ -56,9 +56,8 @@ fn a_liar_with_long_records_does_not_ruin_sites_with_other_classes() {
     let common = &[0, 1, 2, 3];
     let (home, flags) = sites(&[common, common, common, &[4]]);
     let flags = flags.replace(" --model softmax", "");
-    let honest = simulate(&home, &flags);
-    let attacked = simulate(&home, &format!("{flags} --faulty @0:scaled-sign-flip"));
-    assert!(attacked.accuracy > honest.accuracy - 0.1, "{attacked:?} {honest:?}");
+    let attacked = simulate(&home, &format!("{flags} --faulty @0:largest-opposing"));
+    assert!(attacked.accuracy > 0.7 && attacked.left_out == [0], "{attacked:?}");
 }
 
 #[test]

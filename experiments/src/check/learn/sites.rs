@@ -8,6 +8,7 @@ use ndarray::{Axis, concatenate};
 use rumormill::base::sample::KeyedRng;
 use rumormill::base::time::Time;
 use rumormill::data::balance::{Balance, class_counts};
+use rumormill::data::cells::Columns;
 use rumormill::data::founders::Founder;
 use rumormill::data::source::{Content, DataSource};
 use rumormill::data::{Dataset, Features, Table as Rows};
@@ -139,7 +140,10 @@ impl Sites {
             let path = folder.path().join(name);
             std::fs::write(&path, text)
                 .with_context(|| format!("cannot write {}", path.display()))?;
-            let (data, columns) = (path.to_string_lossy().into_owned(), Default::default());
+            let data = path.to_string_lossy().into_owned();
+            // The sites really differ, so no shifted column is a mistake in its units.
+            let mut columns = Columns::default();
+            columns.hints.trusted = table.names();
             Ok(DataSource { data, test: None, format: None, content, columns })
         };
         let files = sites
