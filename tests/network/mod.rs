@@ -16,4 +16,5 @@ mod public;
 pub(crate) mod safety;
 mod sites;
 pub(crate) mod sparse;
+mod successors;
 pub(crate) mod trouble;

@@ -160,7 +160,7 @@ const RUN_COMMENTS: &[(&str, &str)] = &[
     (
         "graph",
         "The names of the members, each edge as the places of its ends and its relative rate, where these `rates` come from, and the \
-         exchanges that a node begins per round.",
+         exchanges that a node begins per round. With `keys`, hosts keep their names from an earlier run.",
     ),
     ("guard", "Whether updates that make the loss far worse are rolled back."),
     (

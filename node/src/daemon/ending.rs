@@ -24,11 +24,20 @@ const CLOSE_WAIT: Duration = Duration::from_secs(3);
 /// Time in which a new connection gets its link, if the peer is a node of the run.
 const LINK_WAIT: Duration = Duration::from_secs(3);
 
+/// The shortest and the longest time for which a node of a finished run looks for a successor.
+/// The first is for mDNS, and the second for addresses at which nothing answers. Both are guesses.
+const LOOK_MIN: Duration = Duration::from_secs(2);
+const LOOK_MAX: Duration = Duration::from_secs(20);
+
 impl Daemon {
     /// Whether the run is finished, and no member needs this node any more. One that `was_finished`
     /// at its start waits only if a member has missed the end.
     pub(super) fn may_exit(&mut self, was_finished: bool) -> bool {
         if self.life.stay || !self.protocol.is_finished() {
+            return false;
+        }
+        let is_following = self.sync.is_following() || self.sync.next.is_some();
+        if is_following || (was_finished && self.looks_for_successor()) {
             return false;
         }
         self.at_end.follow(&self.protocol, &self.peers.links, &mut self.network);
@@ -39,6 +48,19 @@ impl Daemon {
         };
         self.protocol.is_done(self.now(), awaits)
             && self.sync.serving.time_left(&self.protocol, Instant::now()).is_none()
+    }
+
+    /// Whether this node has not heard yet in which run the other members are. The run's creator
+    /// may have gone on, while this node had ended.
+    fn looks_for_successor(&self) -> bool {
+        let age = self.life.started.elapsed();
+        if self.protocol.state().roster().members() < 2 || age > LOOK_MAX {
+            return false;
+        }
+        age < LOOK_MIN
+            || self.network.has_first_dials()
+            || !self.network.connected_within(LINK_WAIT).all(|peer| self.network.is_connected(peer))
+            || self.peers.awaits_a_manifest(&self.protocol)
     }
 
     /// Whether a neighbor is still to come. A node that decides alone can finish a short run while a link is being opened.

@@ -45,6 +45,7 @@ impl Daemon {
                 if had_link {
                     self.presence.on_absent(&self.protocol, node);
                     self.peers.seek_soon();
+                    self.save_links();
                 }
                 self.feed(Input::Disconnected(node))?;
             }
@@ -234,6 +235,7 @@ impl Daemon {
     fn link(&mut self, node: NodeId) -> Result<(), DaemonError> {
         let Some(peer) = peer_of(node) else { return Ok(()) };
         if !may_link(&self.protocol, &node) {
+            self.peers.ask_without_link(&mut self.network, node);
             return Ok(());
         }
         self.peers.links.insert(node, peer);
@@ -241,7 +243,16 @@ impl Daemon {
         self.feed(Input::Connected(node))?;
         self.presence.on_present(&self.protocol, &mut self.network, &self.names, node);
         self.names.meet(&node);
+        self.save_links();
         Ok(())
+    }
+
+    /// Keeps the links of a graph's host in its table of members. `rumormill continue` reads them,
+    /// also while the node still runs, or after it was killed.
+    fn save_links(&mut self) {
+        if self.protocol.manifest().graph.is_some() {
+            self.save_members();
+        }
     }
 
     /// Ends the links from before the run's start that its graph does not have.

@@ -45,7 +45,7 @@ impl Daemon {
         let was_finished = self.protocol.is_finished();
         if was_finished {
             warn!(
-                "this run has ended before, so nothing is trained; `node --stay` serves its model to members that lack it. Its creator can go on from its model with `share --train-on`, or name a new file for a new run, as in `share --run new.toml`"
+                "this run has ended before, so nothing is trained, unless this node meets a run that goes on from it; `node --stay` waits for one, and serves the model to members that lack it. Its creator can go on from its model with --train-on, or name a new file for a new run, as in `share --run new.toml`"
             );
         }
         self.reports.publish_need(&self.protocol);

@@ -72,6 +72,7 @@ impl Graph {
                 RateScheme::Optimal => Rates::Optimal,
             },
             exchanges_per_round: self.exchanges_per_round(EXCHANGES_PER_ROUND, is_spsa) as f32,
+            keys: Vec::new(),
         }
     }
 

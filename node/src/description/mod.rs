@@ -2,7 +2,9 @@
 
 pub mod graph;
 pub mod language;
+mod predecessor;
 pub mod roles;
 mod run;
 
+pub use predecessor::Predecessor;
 pub use run::{Faults, FoundersRows, RunDescription, TaskName};

@@ -16,6 +16,7 @@ use smart_default::SmartDefault;
 
 use super::graph::Graph;
 use super::language::LanguageChoice;
+use super::predecessor::Predecessor;
 use super::roles::Role;
 use crate::config::inputs::Inputs;
 use crate::config::look::look;
@@ -33,6 +34,9 @@ pub struct RunDescription {
     pub name: String,
     /// The seed of the base model and of the shards.
     pub seed: Option<u64>,
+    /// The run from which this one goes on. It settles everything except the length and the
+    /// admission.
+    pub predecessor: Option<Arc<Predecessor>>,
 
     // The model. `inputs` can also name a program, a script or pretrained weights.
     /// What the model learns.

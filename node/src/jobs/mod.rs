@@ -7,3 +7,4 @@ pub(crate) mod join;
 pub(crate) mod local;
 pub(crate) mod node;
 pub(crate) mod share;
+pub(crate) mod train_on;

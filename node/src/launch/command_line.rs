@@ -21,6 +21,9 @@ pub(crate) const TRAIN_ON: &str = "--train-on";
 /// Flags that count for one start.
 const ONCE: [&str; 4] = ["--alone", "--rejoin", "--repair", TRAIN_ON];
 
+/// Flags with a value that belong to [`TRAIN_ON`], if that is given.
+const LENGTHS: [&str; 4] = ["--rounds", "--max-steps", "--seconds", "--evaluations"];
+
 /// The variable that asks for restarts. It has the number of crashes in a row. If it is empty, a person watches the first start.
 pub(crate) const CRASHES: &str = "RUMORMILL_CRASHES";
 
@@ -59,7 +62,22 @@ pub(crate) fn started(home: &Path) -> Vec<Note> {
 /// The arguments with which a command is started again: without the program, and without the flags for one start.
 pub(crate) fn repeated(mut words: Vec<String>) -> Vec<String> {
     let script = words.split_off(words.iter().position(|word| word == "--").unwrap_or(words.len()));
-    words.into_iter().skip(1).filter(|word| !ONCE.contains(&word.as_str())).chain(script).collect()
+    let trains_on = words.iter().any(|word| word == TRAIN_ON);
+    let mut kept = Vec::new();
+    let mut words = words.into_iter().skip(1);
+    while let Some(word) = words.next() {
+        let flag = word.split_once('=').map_or(word.as_str(), |(flag, _)| flag);
+        if trains_on && LENGTHS.contains(&flag) {
+            if flag == word {
+                // The next word is its value.
+                words.next();
+            }
+        } else if !ONCE.contains(&word.as_str()) {
+            kept.push(word);
+        }
+    }
+    kept.extend(script);
+    kept
 }
 
 /// Takes the words of a ticket out of a command's arguments. Returns the value for [`TICKET_VARIABLE`].
@@ -100,22 +118,23 @@ pub(crate) fn how_to_train_on(run: &Manifest, is_creator: bool) -> Option<String
     let mut words =
         Vec::from_iter(std::env::args_os().map(|word| word.to_string_lossy().into_owned()));
     let own = words.iter().position(|word| word == "--").unwrap_or(words.len());
-    let share = words[..own].iter().position(|word| word == "share").filter(|_| is_creator);
-    if !run.ruleset().next_runs || (is_creator && share.is_none()) {
+    let is_command = |word: &String| ["share", "node", "join"].contains(&word.as_str());
+    let command = words[..own].iter().position(is_command)?;
+    if !run.ruleset().next_runs {
         return None;
     }
-    let Some(share) = share else {
-        return words.contains(&"join".into()).then(|| {
-            "if the run's creator trains the model further, the same command joins again".into()
-        });
-    };
+    if !is_creator || words[command] == "join" {
+        return Some(
+            "if the run's creator trains the model further, the same command joins again".into(),
+        );
+    }
     if words.ends_with(&["-".into()])
         || words.iter().any(|word| ["--program=-", "--minimize=-"].contains(&&**word))
     {
         return Some("to train this model further with the same friends, make the same call with train_on=True".into());
     }
     if !words[..own].contains(&TRAIN_ON.into()) {
-        words.insert(share + 1, TRAIN_ON.into());
+        words.insert(command + 1, TRAIN_ON.into());
     }
     let line = crate::system::join(&words[1..])?;
     Some(format!("to train this model further with the same friends: rumormill {line}"))

@@ -54,10 +54,11 @@ pub(crate) fn run(
     if !(options.exchanges_per_round > 0.0 && options.exchanges_per_round.is_finite()) {
         return Err(usage("--exchanges-per-round must be a positive number"));
     }
+    let mut has_exported = false;
     loop {
         let has_scripts = plan.file.run.has_scripts();
         let (directory, inputs) = (plan.directory.clone(), plan.file.node.inputs.clone());
-        let node = start(plan, options, on_started.take(), network, remote);
+        let node = start(plan, options, has_exported, on_started.take(), network, remote);
         if let Some(end) = runtime.block_on(node)? {
             return Ok(end);
         }
@@ -66,13 +67,16 @@ pub(crate) fn run(
         plan = Launch::followed(&directory)?
             .context("the run that this node follows was not saved")?;
         plan.file.node.inputs.take_commands(&inputs);
+        has_exported = options.export.as_deref().is_some_and(Path::exists);
     }
 }
 
-/// Runs a node to its end. Returns `None` if it continues in another run.
+/// Runs a node to its end. Returns `None` if it continues in another run. One that
+/// `has_exported` the model of the run before replaces it.
 async fn start(
     plan: Launch,
     args: &Options,
+    has_exported: bool,
     on_started: Option<OnStarted>,
     network: &mut Option<IdleNetwork>,
     remote: &Remote,
@@ -93,6 +97,7 @@ async fn start(
         file: plan.file.clone(),
         dataset: Arc::clone(&prepared.dataset),
         export: args.export.clone(),
+        replaces_export: has_exported || plan.file.run.earlier_trainings > 0,
         is_local: args.with_parent,
     };
     let (folder, learner) = (NodeFolder::default(), prepared.task.learner.clone());

@@ -37,6 +37,8 @@ pub(crate) struct Keeper {
     pub(crate) file: RunFile,
     pub(crate) dataset: Arc<Dataset>,
     pub(crate) export: Option<PathBuf>,
+    /// Whether this command may have written that folder, for an earlier run or training.
+    pub(crate) replaces_export: bool,
     /// Whether this is a run of `local`. It cannot go on after a stop, and leaves no data directory.
     pub(crate) is_local: bool,
 }
@@ -151,8 +153,7 @@ impl Keeper {
             && !self.file.node.inputs.session.as_ref().is_some_and(|script| script.will_return())
             && self.file.run.sparse.as_ref().is_some_and(|sparse| sparse.steps == ENDLESS_STEPS);
         let exported = self.export.iter().filter(|_| !goes_on || is_endless).try_for_each(|path| {
-            if self.file.run.earlier_trainings > 0 && path.exists() {
-                // An earlier training of this command has written it.
+            if self.replaces_export && path.exists() {
                 let new = tempfile::tempdir_in(path)?;
                 write(&new.path().join("model"))?;
                 for entry in new.path().join("model").read_dir()?.flatten() {

@@ -80,7 +80,7 @@ pub(crate) fn after_end(plan: &Launch, words: &[String], stays: bool) -> Option<
     }
     say!(
         "the run has ended, so its script is not started again. `{}` writes the model, and `{}` serves it to members that lack \
-         it. The run's creator can go on from it with `share --train-on`",
+         it. The run's creator can go on from it with --train-on",
         command_for("export", directory),
         command_for("node --stay", directory)
     );

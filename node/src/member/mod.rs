@@ -5,6 +5,7 @@
 pub(crate) mod builder;
 pub(crate) mod destination;
 pub(crate) mod directory;
+pub(crate) mod hosts;
 pub(crate) mod invitation;
 pub(crate) mod next_run;
 pub(crate) mod plan;

@@ -1,131 +1,110 @@
-//! A run that goes on from another one: its manifest, and its folder in a member's data directory.
+//! A run that goes on from another one: what it takes from a member's data directory, and its
+//! folder there.
 
+use std::collections::BTreeSet;
 use std::path::Path;
 
 use anyhow::{Context, Result};
 use rumormill::base::id::NodeId;
-use rumormill::consensus::ticket::Revocation;
-use rumormill::model::objective::ModelSpec;
-use rumormill::run::continuation::Continuation;
-use rumormill::run::failure::Baseline;
-use rumormill::run::manifest::{Admission, Founders, MOMENTA_VERSION, Manifest, early_s};
-use rumormill::sparse::settings::{ENDLESS_STEPS, Sparse};
+use rumormill::protocol::message::{Request, Response};
+use rumormill::run::manifest::{Founders, Manifest};
 
 use crate::config::node_settings::NodeSettings;
 use crate::config::run_file::RunFile;
-use crate::console::span;
+use crate::console::refuse_if;
 use crate::daemon::peers::names;
 use crate::daemon::peers::private_runs::invited_members;
+use crate::daemon::runtime;
+use crate::description::Predecessor;
+use crate::member::destination::{Destination, TELLING_WAIT};
 use crate::member::invitation;
+use crate::member::plan::Launch;
 use crate::member::replay::Replayed;
 use crate::storage::checkpoint::write_base;
-use crate::storage::file::{NEXT, write_atomically};
-use crate::storage::identity::{FILE_NAME, Identity};
+use crate::storage::file::{NEXT, newest, write_atomically};
+use crate::storage::identity::{DirectoryLock, FILE_NAME, Identity};
+use crate::storage::revoked;
 
-/// Who makes a run that goes on from another one.
-pub(crate) struct Sequel<'a> {
-    /// The new run's key.
-    pub(crate) key: NodeId,
-    /// What the old run's creator has revoked. A stuck run has not decided that.
-    pub(crate) revoked: &'a [Revocation],
-    /// The number of founders.
-    pub(crate) members: u16,
-    /// The steps per member that the user has asked for. The run takes all of them, so it has no validation rows and no time limit.
-    pub(crate) asked_steps: Option<u64>,
-}
-
-impl Sequel<'_> {
-    /// The manifest of a run that goes on from the model of `old`, with the newest rules. The user is told what else differs.
-    /// It has `usual_steps` per member, unless others were asked for. The caller signs it.
-    pub(crate) fn of(&self, old: &Replayed, usual_steps: u64) -> Result<Manifest> {
-        let (steps, keeps_end) =
-            (self.asked_steps.unwrap_or(usual_steps), self.asked_steps.is_none());
-        let Replayed { file: RunFile { run, .. }, prepared, state, protocol, .. } = old;
-        let (base_hash, per_round) = (prepared.task.hash_of(state), u64::from(run.local_steps()));
-        let continues = Continuation::new(run.run_id(), protocol.certified());
-        let (step, rounds) = (
-            (protocol.learning_rate() * f64::from(1 << 24)).round().max(1.0),
-            steps.div_ceil(per_round),
-        );
-        let steps = if run.has_scripts() {
-            steps
-        } else {
-            rounds.saturating_mul(per_round).min(ENDLESS_STEPS)
+impl Replayed {
+    /// The run of this data `directory` as the predecessor of one with this key and length.
+    /// Members that were removed are left out.
+    pub(crate) fn into_predecessor(
+        self,
+        directory: &Path,
+        next_key: NodeId,
+        next_steps: u64,
+    ) -> Result<Predecessor> {
+        let Replayed { file, state, protocol, .. } = self;
+        // A stuck run has not decided what its creator has revoked.
+        let revoked = revoked::read(&newest(directory))?;
+        let is_removed = |id: &NodeId| {
+            protocol.state().voters().is_revoked(id)
+                || revoked.iter().any(|revocation| revocation.key == *id)
         };
-        let mut next = Manifest {
-            rounds,
-            sparse: run.sparse.clone().map(|sparse| Sparse { steps, ..sparse }),
-            validation_rows: if keeps_end { run.validation_rows } else { 0 },
-            time_limit_ms: if keeps_end { run.time_limit_ms } else { 0 },
-            // The new run may be too short for the trials' score.
-            baseline: run.baseline.map(|baseline| Baseline { trial_score: None, ..baseline }),
-            base_hash,
-            data_hash: crate::prepare::program::continued_data_hash(run)?,
-            continues: Some(continues),
-            founders: Founders::Minimum(self.members),
-            early_s: early_s(self.members),
-            key: Some(self.key),
-            tickets_of: None,
-            // Hosts of the graph may be the ones that are gone.
-            graph: None,
-            earlier_trainings: 0,
-            earlier_members: invited_members(protocol, |id| {
-                self.revoked.iter().any(|revocation| revocation.key == *id)
-            }),
-            // The members that a closed run names may be the ones that are gone. Up to 0.8.0, a run
-            // was open without anybody having chosen that.
-            admission: match run.admission {
-                Admission::Open if run.version > MOMENTA_VERSION => Admission::Open,
-                _ => Admission::Invited,
-            },
-            black_box: run.black_box.clone().map(|settings| settings.continued_from(state)),
-            step_24: step.min(u32::MAX.into()) as u32,
-            ..run.clone()
-        };
-        if run.sparse.is_none() && !run.is_black_box() {
-            // Runs of earlier releases lack this number.
-            next.subspace.parameters = state.layout().dim() as u64;
+        let mut members = invited_members(&protocol, is_removed);
+        let mut left_out = BTreeSet::new();
+        if let Some(graph) = &file.run.graph {
+            if protocol.is_started() {
+                members = protocol.state().roster().ids().map(|(_, id)| *id).collect();
+            } else if !members.contains(&protocol.id()) {
+                members.push(protocol.id());
+            }
+            for removed in members.extract_if(.., |id| is_removed(id)) {
+                left_out.insert(graph.place_of(&removed));
+            }
         }
-        let has_rewards =
-            matches!(&prepared.spec, ModelSpec::Language(spec) if spec.reward.is_some());
-        Ok(next.with_newest_rules(!has_rewards))
+        Ok(Predecessor {
+            file,
+            model: state,
+            height: protocol.certified(),
+            past: protocol.past(),
+            members,
+            left_out,
+            next_key,
+            next_steps,
+        })
     }
 }
 
-/// Says in which rules and limits a run differs from the `old` one that it continues.
-pub(crate) fn tell_changes(old: &Manifest, new: &Manifest) {
-    if old.graph.is_some() {
-        say!(
-            "the new run has no graph, so its nodes connect to any that they find; `init --from MODEL --topology FILE` makes one with a graph"
-        );
+/// The founders of a successor: the hosts that are left of its graph, or else the number that the
+/// user has `asked` for. `None` if there is neither.
+pub(crate) fn founders(predecessor: &Predecessor, asked: Option<u16>) -> Result<Option<Founders>> {
+    let hosts = predecessor.hosts();
+    if let (Some(hosts), Some(asked)) = (hosts, asked) {
+        refuse_if(
+            hosts > 1 && asked != hosts,
+            format!(
+                "--members is {asked}, but the new run's members are the {hosts} hosts of its graph; \
+                 leave --members out. `rumormill continue --without NAME` leaves a host out"
+            ),
+        )?;
     }
-    if old.admission == Admission::Open && new.admission != Admission::Open {
-        say!("the new run is by invitation: members that joined without a ticket need one now");
+    Ok(asked.or(hosts).map(Founders::Minimum))
+}
+
+/// Asks the node at `destination` whether the run's creator trains on. Returns this node in the
+/// next run if it does, and otherwise the same `plan`.
+pub(crate) fn follow_if_trained_on(plan: Launch, destination: &Destination) -> Result<Launch> {
+    let Launch { file: RunFile { run, node, .. }, directory, .. } = &plan;
+    if !run.ruleset().next_runs {
+        return Ok(plan);
     }
-    if old.version < new.version {
-        say!(
-            "the new run has the rules of protocol {}, not those of {}: all its members need rumormill {} or newer",
-            new.version,
-            old.version,
-            env!("CARGO_PKG_VERSION")
-        );
-    }
-    if old.validation_rows > new.validation_rows {
-        say!(
-            "with --rounds, the new run does not stop early, and also trains on the old run's {} validation rows",
-            old.validation_rows
-        );
-    }
-    match (old.time_limit_s(), new.time_limit_s()) {
-        (_, Some(limit_s)) => say!("the new run ends after {} at the latest", span(limit_s)),
-        (Some(limit_s), None) => {
-            say!(
-                "with --rounds, the new run does not have the old run's limit of {}",
-                span(limit_s)
-            );
-        }
-        (None, None) => {}
-    }
+    let runtime = runtime()?;
+    let _within = runtime.enter();
+    let mut visit = destination.visit()?;
+    let patience = std::mem::replace(&mut visit.patience, TELLING_WAIT);
+    let next = match runtime.block_on(visit.ask(&Request::Manifest)) {
+        Ok(Response::Manifest(next)) if next.check().is_ok() && next.is_next_of(run) => next,
+        _ => return Ok(plan),
+    };
+    say!("the run's creator trains the model further, and this node follows");
+    let _lock = DirectoryLock::acquire(directory)?;
+    visit.patience = patience;
+    follow(directory, node.clone(), &next, |path| match write_own_base(directory, &next, path) {
+        true => Ok(()),
+        false => write_atomically(path, runtime.block_on(visit.download_base(&next))?),
+    })?;
+    Launch::followed(directory)?.context("the run that this node follows was not saved")
 }
 
 /// Saves the run that a node follows. `write_base` writes its base model to a path. The node keeps its identity.
@@ -157,7 +136,7 @@ pub(crate) fn follow(
 }
 
 /// Writes the base model of the next run, if it is the last model of this data directory. Then it need not be fetched.
-pub(crate) fn write_own_base(directory: &Path, next: &Manifest, path: &Path) -> bool {
+fn write_own_base(directory: &Path, next: &Manifest, path: &Path) -> bool {
     let own = Replayed::read(directory, false)
         .ok()
         .filter(|own| own.prepared.task.hash_of(&own.state) == next.base_hash);

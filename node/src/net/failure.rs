@@ -23,7 +23,11 @@ pub const REMEDIES: &str = "What helps, easiest first: (1) both machines join a 
     --relay ADDRESS. Then the creator starts `share` again, and sends its new ticket";
 
 /// The address of the failed dial (the best one, if there were several), the cause and the likely remedy.
-pub(super) fn describe(error: &DialError) -> (Option<Multiaddr>, String, &'static str) {
+/// `is_id_given` says whether the user has named the peer's id.
+pub(super) fn describe(
+    error: &DialError,
+    is_id_given: bool,
+) -> (Option<Multiaddr>, String, &'static str) {
     match error {
         DialError::LocalPeerId { address } => (
             Some(address.clone()),
@@ -38,10 +42,15 @@ pub(super) fn describe(error: &DialError) -> (Option<Multiaddr>, String, &'stati
             (None, "already connected or connecting".into(), "nothing to do")
         }
         DialError::Aborted => (None, "the attempt was given up".into(), "it is tried again"),
+        DialError::WrongPeerId { address, .. } if !is_id_given => (
+            Some(address.clone()),
+            "another node is there now".into(),
+            "the member that had this address has moved, or has a new data directory",
+        ),
         DialError::WrongPeerId { obtained, address } => (
             Some(address.clone()),
             format!("another peer answered, {obtained}"),
-            "its identity is new or the address is another node's: correct the id after /p2p/",
+            "its identity is new or the address is another node's: correct the id after /p2p/, or ask for a new ticket",
         ),
         DialError::Denied { cause } => (None, cause_of_denial(cause), denial_hint(cause)),
         DialError::Transport(failures) => {

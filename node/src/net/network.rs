@@ -281,6 +281,11 @@ impl Network {
         self.redial.awaits_somebody()
     }
 
+    /// Whether a wanted peer or address has neither answered nor failed yet.
+    pub fn has_first_dials(&self) -> bool {
+        self.redial.has_first_dials()
+    }
+
     /// Peers whose connection is younger than this. Their links may not be up yet.
     pub fn connected_within(&self, age: Duration) -> impl Iterator<Item = PeerId> {
         let young = self
@@ -561,6 +566,14 @@ impl Network {
             self.redial.unwant(&DialTarget::Address(address.clone()));
             return;
         }
+        if let DialError::WrongPeerId { address, .. } = error
+            && let Some(target) = &target
+            && self.redial.on_replaced(target, now)
+        {
+            tracing::debug!(%address, "another node answers there; the user's address is dialed again");
+            self.redial.on_failed(target, now);
+            return;
+        }
         if let DialError::WrongPeerId { address, .. } | DialError::LocalPeerId { address } = error
             && let Some(target) = &target
             && self.redial.drop_address(target, address, now)
@@ -568,7 +581,10 @@ impl Network {
             tracing::debug!(%address, "another node answers there; its other addresses are tried");
             return;
         }
-        let (address, reason, hint) = failure::describe(error);
+        // A dial without a target is a single one that a caller has asked for.
+        let is_id_given =
+            target.is_none() || peer.is_some_and(|peer| self.redial.is_id_given(peer));
+        let (address, reason, hint) = failure::describe(error, is_id_given);
         if let (DialError::LocalPeerId { .. }, Some(target @ DialTarget::Address(_))) =
             (error, &target)
         {

@@ -54,9 +54,18 @@ struct Wanted {
     attempts: u32,
     /// Whether the peer was ever connected.
     met: bool,
-    /// Whether the user has named it. Then it is never given up.
-    is_named: bool,
+    /// Whether the user has given this target: the peer's id, or the address.
+    is_given: bool,
+    /// The addresses that the user has given without an id, and at which this peer has answered.
+    answered_at: Vec<Multiaddr>,
     state: DialState,
+}
+
+impl Wanted {
+    /// Whether the user has named it, by its id or its address. Then it is never given up.
+    fn is_named(&self) -> bool {
+        self.is_given || !self.answered_at.is_empty()
+    }
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -103,11 +112,12 @@ impl Redial {
                 wrong: Vec::new(),
                 attempts: 0,
                 met: source == AddressSource::Past,
-                is_named: false,
+                is_given: false,
+                answered_at: Vec::new(),
                 state: DialState::Waiting { until: now + wait },
             }
         });
-        wanted.is_named |= source == AddressSource::User;
+        wanted.is_given |= source == AddressSource::User;
         for address in addresses.into_iter().map(without_peer) {
             if !wanted.wrong.contains(&address) {
                 wanted.addresses.retain(|known| *known != address);
@@ -163,7 +173,29 @@ impl Redial {
 
     /// Whether the user has named the peer.
     pub(super) fn is_named(&self, peer: PeerId) -> bool {
-        self.wanted.get(&DialTarget::Peer(peer)).is_some_and(|wanted| wanted.is_named)
+        self.wanted.get(&DialTarget::Peer(peer)).is_some_and(Wanted::is_named)
+    }
+
+    /// Whether the user has given the peer's id.
+    pub(super) fn is_id_given(&self, peer: PeerId) -> bool {
+        self.wanted.get(&DialTarget::Peer(peer)).is_some_and(|wanted| wanted.is_given)
+    }
+
+    /// Wants the addresses again that the user has given without an id, because another peer has
+    /// answered in place of this one. Returns whether there are any.
+    pub(super) fn on_replaced(&mut self, target: &DialTarget, now: Instant) -> bool {
+        let Some(wanted) = self.wanted.get_mut(target) else { return false };
+        let addresses = std::mem::take(&mut wanted.answered_at);
+        for address in &addresses {
+            self.want(DialTarget::Address(address.clone()), Vec::new(), AddressSource::User, now);
+        }
+        !addresses.is_empty()
+    }
+
+    /// Whether the first dial of a target is still to come or under way.
+    pub(super) fn has_first_dials(&self) -> bool {
+        let is_connected = |wanted: &Wanted| matches!(wanted.state, DialState::Connected { .. });
+        self.wanted.values().any(|wanted| wanted.attempts == 0 && !is_connected(wanted))
     }
 
     /// The time of the next dial.
@@ -194,8 +226,11 @@ impl Redial {
             return None;
         }
         wanted.attempts = wanted.attempts.saturating_add(1);
-        let pause_max =
-            if wanted.is_named && wanted.met { pause_max.min(NAMED_PAUSE_MAX) } else { pause_max };
+        let pause_max = if wanted.is_named() && wanted.met {
+            pause_max.min(NAMED_PAUSE_MAX)
+        } else {
+            pause_max
+        };
         let pause = pause(local, target, wanted.attempts, pause_max);
         wanted.state = DialState::Waiting { until: now + pause };
         Some(pause)
@@ -221,8 +256,14 @@ impl Redial {
 
     /// Records that a peer answered at a wanted address. From now on that peer is wanted there.
     pub(super) fn on_answered(&mut self, address: &Multiaddr, peer: PeerId, now: Instant) {
-        if self.wanted.remove(&DialTarget::Address(address.clone())).is_some() {
-            self.want(DialTarget::Peer(peer), vec![address.clone()], AddressSource::User, now);
+        if self.wanted.remove(&DialTarget::Address(address.clone())).is_none() {
+            return;
+        }
+        let target = DialTarget::Peer(peer);
+        self.want(target.clone(), vec![address.clone()], AddressSource::Search, now);
+        let wanted = self.wanted.get_mut(&target).expect("it was just added");
+        if !wanted.answered_at.contains(address) {
+            wanted.answered_at.push(address.clone());
         }
     }
 
@@ -316,6 +357,22 @@ mod tests {
         let (target, addresses) = redial.take_due(now + LASTING + 2 * MAX).expect("wanted again");
         assert_eq!((target, addresses), (DialTarget::Peer(peer), vec![address()]));
         assert!(!redial.awaits_somebody(), "it was met before");
+    }
+
+    #[test]
+    fn an_address_without_an_id_is_dialed_again_when_its_peer_is_replaced() {
+        let (mut redial, now) = redial();
+        let peer = PeerId::random();
+        redial.want(DialTarget::Address(address()), Vec::new(), AddressSource::User, now);
+        redial.on_answered(&address(), peer, now);
+        assert!(redial.is_named(peer) && !redial.is_id_given(peer));
+        let target = DialTarget::Peer(peer);
+        redial.on_failed(&target, now);
+        assert!(redial.on_replaced(&target, now) && !redial.is_named(peer));
+        assert_eq!(redial.take_due(now), Some((DialTarget::Address(address()), Vec::new())));
+
+        redial.want(target.clone(), vec![address()], AddressSource::User, now);
+        assert!(!redial.on_replaced(&target, now) && redial.is_id_given(peer));
     }
 
     #[test]

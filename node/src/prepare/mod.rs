@@ -2,6 +2,7 @@
 //!
 //! Both give a [`Prepared`](prepared::Prepared). Each kind of model has a file: `black_box`, `language`, `loss`,
 //! `program` and `script`. `defaults`, `method`, `spsa` and `costly` choose what a description leaves open.
+//! `successor` makes a run that goes on from another one.
 
 mod black_box;
 mod costly;
@@ -20,4 +21,6 @@ pub(crate) mod run_data;
 pub(crate) mod script;
 mod spsa;
 pub(crate) mod spsa_cost;
+pub(crate) mod successor;
+mod successor_graph;
 pub mod task;

@@ -84,6 +84,9 @@ impl RunDescription {
         choice: GradientChoice,
     ) -> Result<Prepared> {
         self.check_ranges()?;
+        if let Some(predecessor) = &self.predecessor {
+            return self.prepare_successor(predecessor, founders);
+        }
         let roles = self.faults.roles();
         let has_liars = roles.iter().any(|role| role.attack.fault().kind.is_value());
         let mut run = match &self.inputs.session {

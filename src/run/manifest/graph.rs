@@ -2,12 +2,14 @@
 //!
 //! A node's key says which node of the graph it is ([`Graph::place_of`]). A host draws keys until one fits its name.
 //! So each node knows its neighbors by their peer ids alone, and the signed list of founders also settles the names.
+//! In a successor with fewer hosts, the hash would give other places. So its graph lists the keys
+//! that its hosts have had ([`Graph::keys`]).
 
 use std::collections::BTreeSet;
 
 use serde::{Deserialize, Serialize};
 
-use super::{Founders, Manifest, ManifestError, require};
+use super::{Founders, MOMENTA_VERSION, Manifest, ManifestError, require};
 use crate::base::id::NodeId;
 
 /// The most bytes of a node's name.
@@ -15,7 +17,7 @@ pub const NODE_NAME_LEN_MAX: usize = 64;
 
 /// The lowest rate at which an edge connects its ends. With the rates of a file, that is one
 /// exchange in about three hours.
-const RATE_MIN: f32 = 1e-4;
+pub const RATE_MIN: f32 = 1e-4;
 
 /// Which founders are neighbors, and how often each edge exchanges.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
@@ -29,6 +31,10 @@ pub struct Graph {
     pub rates: Rates,
     /// The exchanges that a node begins per round.
     pub exchanges_per_round: f32,
+    /// The places that hosts keep from an earlier run, in rising order, each with the host's key.
+    /// Any other key stands for the place of its hash.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub keys: Vec<(u8, NodeId)>,
 }
 
 /// Where the rates of a graph's edges come from.
@@ -55,6 +61,9 @@ pub struct Vacancies {
 impl Graph {
     /// The place in [`Graph::names`] for which a node's key stands.
     pub fn place_of(&self, node: &NodeId) -> usize {
+        if let Some((place, _)) = self.keys.iter().find(|(_, key)| key == node) {
+            return usize::from(*place);
+        }
         let hash = blake3::derive_key("rumormill v25 place", &node.0);
         (u64::from_le_bytes(hash.as_chunks().0[0]) % self.names.len().max(1) as u64) as usize
     }
@@ -62,6 +71,12 @@ impl Graph {
     /// The name for which a node's key stands.
     pub fn name_of(&self, node: &NodeId) -> &str {
         &self.names[self.place_of(node)]
+    }
+
+    /// Whether a host of the `earlier` graph is one of this graph, with the same key and name.
+    pub fn keeps(&self, earlier: &Graph, node: &NodeId) -> bool {
+        let is_listed = self.keys.is_empty() || self.keys.iter().any(|(_, key)| key == node);
+        is_listed && self.name_of(node) == earlier.name_of(node)
     }
 
     /// The neighbors of a place, each with the relative rate of its edge.
@@ -120,6 +135,19 @@ impl Manifest {
             "graph",
             "needs different names of 1 to {NODE_NAME_LEN_MAX} bytes for its nodes"
         );
+        require!(
+            graph.keys.is_empty() || self.version > MOMENTA_VERSION,
+            "version",
+            "must be above {MOMENTA_VERSION} for graph.keys"
+        );
+        let keys: BTreeSet<&NodeId> = graph.keys.iter().map(|(_, key)| key).collect();
+        require!(
+            keys.len() == graph.keys.len()
+                && graph.keys.is_sorted_by(|(a, _), (b, _)| a < b)
+                && graph.keys.iter().all(|(place, _)| usize::from(*place) < nodes),
+            "graph",
+            "needs different keys, at rising places below {nodes}"
+        );
         let is_rate = |rate: f32| rate >= 0.0 && rate.is_finite();
         let mut ends = BTreeSet::new();
         for &(a, b, share) in &graph.edges {
@@ -164,6 +192,7 @@ mod tests {
             edges: vec![(0, 1, 0.5), (1, 2, 2.0), (2, 3, 0.5)],
             rates: Rates::Optimal,
             exchanges_per_round: 2.0,
+            keys: Vec::new(),
         }
     }
 
@@ -183,6 +212,22 @@ mod tests {
     }
 
     #[test]
+    fn a_listed_key_keeps_its_place_and_a_graph_without_any_keeps_its_hash() {
+        let earlier = line();
+        assert!(!serde_json::to_string(&earlier).unwrap().contains("keys"));
+        let [ash, oak, yew] = [0, 2, 3].map(|place| nodes_at(&earlier, place).next().unwrap());
+        let later = Graph {
+            names: ["ash", "oak", "yew"].map(String::from).into(),
+            edges: vec![(0, 1, 1.0), (1, 2, 1.0)],
+            keys: vec![(1, oak), (2, yew)],
+            ..line()
+        };
+        assert_eq!([later.name_of(&oak), later.name_of(&yew)], ["oak", "yew"]);
+        assert_eq!([ash, oak, yew].map(|key| later.keeps(&earlier, &key)), [false, true, true]);
+        assert!(earlier.keeps(&earlier, &ash));
+    }
+
+    #[test]
     fn a_node_that_does_not_relay_hides_those_behind_it() {
         assert_eq!(line().reached(3, |place| place != 1), BTreeSet::from([1, 2, 3]));
     }
@@ -197,7 +242,10 @@ mod tests {
         };
         assert_eq!(check(|_| {}), Ok(()));
         assert_eq!(check(|graph| graph.edges.push((0, 3, 0.0))), Ok(()));
-        let changes: [fn(&mut Graph); 9] = [
+        let changes: [fn(&mut Graph); 12] = [
+            |graph| graph.keys = vec![(4, NodeId([1; 32]))],
+            |graph| graph.keys = vec![(0, NodeId([1; 32])), (0, NodeId([2; 32]))],
+            |graph| graph.keys = vec![(0, NodeId([1; 32])), (1, NodeId([1; 32]))],
             |graph| graph.edges[1].2 = 0.0,
             |graph| graph.edges[1].2 = 1e-44,
             |graph| graph.names.clear(),

@@ -17,7 +17,7 @@ pub use black_box::{
 };
 pub use check::ManifestError;
 pub(crate) use check::require;
-pub use graph::{Graph, NODE_NAME_LEN_MAX, Rates, Vacancies};
+pub use graph::{Graph, NODE_NAME_LEN_MAX, RATE_MIN, Rates, Vacancies};
 pub use momenta::Parts;
 pub use spsa::{Costly, SEATS, Spsa, Width};
 pub use subspace::{

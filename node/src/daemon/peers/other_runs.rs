@@ -10,6 +10,7 @@ use rumormill::run::continuation::Succession;
 use rumormill::run::manifest::{Difference, Manifest};
 use tracing::{error, info, warn};
 
+use crate::daemon::peers::graph::may_link;
 use crate::daemon::peers::state::{OTHERS_MAX, Peers};
 use crate::daemon::sync::StateSync;
 use crate::net::{Network, RequestId};
@@ -33,6 +34,25 @@ impl Peers {
         }
     }
 
+    /// Asks a member for its manifest, because the graph gives the two no link, and so no hello. It
+    /// may be in a run that continues this one.
+    pub(crate) fn ask_without_link(&mut self, network: &mut Network, node: NodeId) {
+        self.door.inquiries.remove(&node);
+        self.ask_which_run(network, node);
+    }
+
+    /// Whether a connected peer has not said yet in which run it takes part.
+    pub(crate) fn awaits_a_manifest(&self, protocol: &Protocol) -> bool {
+        let mut undecided = self.connected.difference(&self.other_runs);
+        undecided.any(|node| {
+            if may_link(protocol, node) {
+                !protocol.neighbors().greeted().any(|(greeted, _)| greeted == node)
+            } else {
+                self.door.inquiries.contains_key(node)
+            }
+        })
+    }
+
     /// Handles a response to [`Peers::ask_which_run`]. Returns `false` for any other.
     pub(crate) fn on_which_run(
         &mut self,
@@ -45,9 +65,18 @@ impl Peers {
         if self.door.inquiries.get(&node) != Some(&id) {
             return false;
         }
+        let response = answer.map(Response::decode);
+        let is_other = matches!(
+            &response,
+            Some(Ok(Response::Manifest(theirs))) if theirs.run_id() != protocol.rules().id
+        );
+        if !is_other && !may_link(protocol, &node) {
+            self.door.inquiries.remove(&node);
+            return true;
+        }
         // The waits below replace the one for a ticket.
         self.refused.remove(&node);
-        match answer.map(Response::decode) {
+        match response {
             Some(Ok(Response::Manifest(theirs))) if theirs.check().is_ok() => {
                 self.meet_other(protocol, network, sync, node, &theirs, None);
             }
@@ -110,11 +139,20 @@ impl Peers {
             return;
         }
         let succession = theirs.succeeds(ours, certified, Scheme::Ed25519);
-        if succession == Some(Succession::Follow) && sync.checkpoints.is_some() {
+        let is_left_out = match (&ours.graph, &theirs.graph) {
+            (Some(old), Some(new)) => !new.keeps(old, &protocol.id()),
+            _ => false,
+        };
+        if succession == Some(Succession::Follow) && sync.checkpoints.is_some() && !is_left_out {
             return sync.follow(network, peer, theirs);
         }
         if self.note_other_run(peer) {
             match (succession, ours.difference(theirs)) {
+                (Some(_), _) if is_left_out => warn!(
+                    "{} takes part in a run that continues this one, but this node has no place \
+                     in its graph. This node stays",
+                    name_of(&peer)
+                ),
                 (Some(Succession::Choose(height)), _) if height >= certified => warn!(
                     "{} takes part in a run that continues this one, but this run's run.key has not signed its settings. This node stays. If you trust that node, \
  ask it for a ticket, and use `rumormill join` with another --data-dir",

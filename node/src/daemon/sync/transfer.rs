@@ -119,6 +119,11 @@ impl StateSync {
         }
     }
 
+    /// Whether the base model of a run that continues this one is on its way.
+    pub(crate) fn is_following(&self) -> bool {
+        self.following.is_some()
+    }
+
     /// Handles a piece of the base model of the run that this node follows.
     fn on_base(
         &mut self,

@@ -28,9 +28,8 @@ use crate::daemon::runtime;
 use crate::daemon::sync::download::{keep_data, path_of};
 use crate::driver::{Remote, Superseded};
 use crate::launch::save::has_ended;
-use crate::member::destination::{Destination, TELLING_WAIT};
-use crate::member::next_run::follow;
-use crate::member::next_run::write_own_base;
+use crate::member::destination::Destination;
+use crate::member::next_run::follow_if_trained_on;
 use crate::member::plan::Launch;
 use crate::member::rows::{COPY, Unfit, unfit};
 use crate::member::visit::Visit;
@@ -38,8 +37,6 @@ use crate::prepare::own_rows::tell_withheld;
 use crate::prepare::script::own_base;
 use crate::script::Session;
 use crate::storage::checkpoint::write_base;
-use crate::storage::file::write_atomically;
-use crate::storage::identity::DirectoryLock;
 
 /// Time between two questions to a creator that waits for founders.
 const PAUSE: Duration = Duration::from_millis(500);
@@ -103,28 +100,12 @@ pub(super) fn fetch(
 
 /// The node in the run in which the creator trains the model further, if the inviting node has such a one. Otherwise, this is the same node.
 pub(super) fn newest(plan: Launch, destination: &Destination) -> Result<Launch> {
-    let Launch { file: RunFile { run, node, .. }, directory, .. } = &plan;
     // Any other node follows when it meets the new run. One with a script would have to be started again for that.
-    let may_be_over = run.has_scripts() || has_ended(directory);
-    if !run.ruleset().next_runs || !may_be_over || destination.ticket.is_none() {
+    let may_be_over = plan.file.run.has_scripts() || has_ended(&plan.directory);
+    if !may_be_over || destination.ticket.is_none() {
         return Ok(plan);
     }
-    let runtime = runtime()?;
-    let _within = runtime.enter();
-    let mut visit = destination.visit()?;
-    let patience = std::mem::replace(&mut visit.patience, TELLING_WAIT);
-    let next = match runtime.block_on(visit.ask(&Request::Manifest)) {
-        Ok(Response::Manifest(next)) if next.check().is_ok() && next.is_next_of(run) => next,
-        _ => return Ok(plan),
-    };
-    say!("the run's creator trains the model further, and this node follows");
-    let _lock = DirectoryLock::acquire(directory)?;
-    visit.patience = patience;
-    follow(directory, node.clone(), &next, |path| match write_own_base(directory, &next, path) {
-        true => Ok(()),
-        false => write_atomically(path, runtime.block_on(visit.download_base(&next))?),
-    })?;
-    Launch::followed(directory)?.context("the run that this node follows was not saved")
+    follow_if_trained_on(plan, destination)
 }
 
 /// Gets the base model of a run with scripts, unless it is here. A script with the creator's seed has it already.

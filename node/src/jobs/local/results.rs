@@ -40,6 +40,7 @@ impl Results {
     pub(super) fn open(args: &LocalArgs, prepared: &Prepared) -> Result<Results> {
         let file = RunFile::new(prepared.manifest.clone(), args.run.node_settings());
         let keeper = Keeper {
+            replaces_export: file.run.earlier_trainings > 0,
             file,
             dataset: Arc::clone(&prepared.dataset),
             export: args.export.clone(),

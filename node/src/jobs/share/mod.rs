@@ -9,7 +9,6 @@ mod invitation;
 mod reach;
 mod revision;
 mod secrets;
-mod train_on;
 
 use std::sync::Arc;
 

@@ -9,9 +9,10 @@ use rumormill::run::manifest::{Admission, Manifest};
 
 use super::args::ShareArgs;
 use super::code::Offer;
-use super::train_on;
 use crate::config::busy::busy;
 use crate::config::run_file::RunFile;
+use crate::description::RunDescription;
+use crate::jobs::train_on::TrainOn;
 use crate::launch::command_line::is_in_background;
 use crate::member::plan::Launch;
 use crate::member::project::held;
@@ -72,7 +73,15 @@ pub(super) fn go_on(args: &ShareArgs, plan: &Launch) -> Result<()> {
     }
     let code = changed.ok().map(|(offer, _)| offer.share()).transpose()?;
     let gets_code = run.code.is_none() && code.is_some() && args.admission.is_none();
-    train_on::begin(args, code, (is_exposed || gets_code).then_some(Admission::Invited))
+    let admission = (is_exposed || gets_code).then_some(Admission::Invited);
+    let next = TrainOn {
+        run_path: &args.run,
+        data_dir: args.options.data_dir.as_deref(),
+        settings: RunDescription { admission, ..args.settings.clone() },
+        members: args.members,
+        code,
+    };
+    next.begin()
 }
 
 /// What this command would send, and how that differs from the run's project. `None` if it is the same.

@@ -1,43 +1,42 @@
 //! The key of a node that has a name in its run's graph.
 
-use std::path::Path;
-
 use anyhow::{Result, ensure};
 use rumormill::data::listed;
-use rumormill::run::manifest::Manifest;
+use rumormill::run::continuation::Continuation;
+use rumormill::run::manifest::Graph;
 
 use crate::console::{refuse_if, usage};
+use crate::member::hosts::place_named;
+use crate::member::plan::Launch;
+use crate::storage::file::oldest;
 use crate::storage::identity::Identity;
 use crate::storage::log::LOG_NAME;
+use crate::storage::run_key;
 
 /// The key in a data directory. A new one stands for the `name` in the run's graph, if there is one.
-pub(super) fn identity_as(
-    directory: &Path,
-    run: &Manifest,
-    name: Option<&str>,
-) -> Result<Identity> {
+pub(super) fn identity_as(plan: &Launch, name: Option<&str>) -> Result<Identity> {
+    let directory = &plan.directory;
+    let run = &plan.file.run;
     let Some(graph) = &run.graph else {
+        // The name may be one in the graph of the run before.
+        let is_successor = run.continues.is_some_and(|from| from != Continuation::OF_FILE);
         refuse_if(
-            name.is_some(),
+            name.is_some() && !is_successor,
             "--as names a node of the run's graph, but this run has none; use --member-name, or make a run with `rumormill init --topology FILE`",
         )?;
         return Identity::load_or_create(directory);
     };
-    let names = listed(graph.names.iter().cloned());
-    let Some(name) = name else {
-        refuse_if(
-            !(Identity::exists(directory) && directory.join(LOG_NAME).exists()),
-            format!(
-                "the members of this run are the nodes of a graph; say with --as which one this is: {names}"
-            ),
-        )?;
+    let has_run = directory.join(LOG_NAME).exists() || oldest(directory) != directory;
+    if name.is_none() && has_run && Identity::exists(directory) {
         return Identity::load_or_create(directory);
-    };
-    if !graph.names.iter().any(|known| known == name) {
-        return Err(usage(format!(
-            "--as {name}: the run's graph has no such node; its names are {names}"
-        )));
     }
+    let Some(name) = name.or_else(|| name_of_creator(plan, graph)) else {
+        return Err(usage(format!(
+            "the members of this run are the nodes of a graph; say with --as which one this is: {}",
+            listed(graph.names.iter().cloned())
+        )));
+    };
+    place_named(graph, "--as", name)?;
     if !Identity::exists(directory) {
         let mut keys = std::iter::repeat_with(Identity::generate);
         keys.find(|key| graph.name_of(&key.node_id()) == name).expect("endless").save(directory)?;
@@ -50,4 +49,15 @@ pub(super) fn identity_as(
         directory.display()
     );
     Ok(identity)
+}
+
+/// The name of the host that has run `continue`, if this node has the new run's key. All other
+/// hosts keep their keys.
+fn name_of_creator<'a>(plan: &Launch, graph: &'a Graph) -> Option<&'a str> {
+    run_key::find(plan.run_path.as_ref()?, &plan.file.run).ok()??;
+    let keys: Vec<_> = graph.keys.iter().map(|(_, key)| *key).collect();
+    match graph.vacancies(&keys).free[..] {
+        [place] => Some(&graph.names[place]),
+        _ => None,
+    }
 }

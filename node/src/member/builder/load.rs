@@ -90,7 +90,7 @@ impl NodeBuilder {
         // The key of a local run's process is as new as its log.
         let distrust_log =
             Identity::exists(&directory) && !settings.local.has_parent && !plan.is_new;
-        let identity = identity_as(&directory, &plan.file.run, settings.graph_name.as_deref())?;
+        let identity = identity_as(&plan, settings.graph_name.as_deref())?;
         let mut prepared = match loss {
             Some(objective) => loss::load(&plan.file, objective)?,
             None => load_files(&mut plan, settings.stay)?,

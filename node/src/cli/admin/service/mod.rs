@@ -71,6 +71,14 @@ fn job(line: &[String]) -> Result<ServiceJob> {
             return Err(usage(mistake(&error.render().to_string()).replacen("error: ", "", 1)));
         }
     };
+    let trains_on = match &command {
+        NodeCommand::Node(args) => args.train_on,
+        NodeCommand::Share(args) => args.train_on,
+        NodeCommand::Join(_) | NodeCommand::Relay(_) => false,
+    };
+    if trains_on {
+        return Err(usage("--train-on would begin a new run at each start; give it once by hand"));
+    }
     let mut job = ServiceJob::here(line)?;
     // Preparing a run starts its program or its scorer, and downloads weights. Only the service's own user may do that.
     let is_root = rustix::process::geteuid().is_root();
@@ -88,6 +96,7 @@ fn job(line: &[String]) -> Result<ServiceJob> {
     };
     let options = match &command {
         NodeCommand::Node(args) => {
+            args.check_length()?;
             let mut file = RunFile::read(&args.run)?;
             args.inputs.put_into(&mut file.node.inputs);
             if may_prepare(&file.node.inputs) {
@@ -100,11 +109,6 @@ fn job(line: &[String]) -> Result<ServiceJob> {
                 .ok_or_else(|| usage("a service that joins needs a ticket or an address"))?;
             job.hide_ticket(&args.ticket);
             &args.options
-        }
-        NodeCommand::Share(args) if args.train_on => {
-            return Err(usage(
-                "--train-on would begin a new run at each start; give it once by hand",
-            ));
         }
         NodeCommand::Share(args) => {
             if args.run.exists() {
