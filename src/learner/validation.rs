@@ -40,7 +40,7 @@ impl Validation {
     pub(super) fn new(manifest: &Manifest, population: usize) -> Validation {
         let part = if manifest.has_own_rows() { OWN_PART } else { 2 };
         let count = (manifest.validation_rows as usize).min(population / part);
-        let mut rng = KeyedRng::new("rumormill v17 validation", &manifest.draws(), &[]);
+        let mut rng = KeyedRng::new("rumormill v17 validation", &manifest.lasting_draws(), &[]);
         let mut all = std::collections::BTreeSet::new();
         while all.len() < count {
             all.insert(rng.index(population as u32));

@@ -60,6 +60,7 @@ use crate::consensus::block::{ChainDigest, ModelDigest};
 use crate::learner::Change;
 use crate::protocol::message::{Stage, Start};
 use crate::run::manifest::{Manifest, ManifestError};
+use crate::run::successor::Past;
 use blobs::Blobs;
 use method::{Context, Method, Notice};
 use neighbors::Tempo;
@@ -464,6 +465,11 @@ impl Protocol {
         let (rules, manifest) = (self.rules(), self.manifest());
         let round = self.training.round().0.min(self.state().rounds(manifest) - 1);
         self.state().learning_rate(manifest, rules.height_of(round))
+    }
+
+    /// The training that the certified model has had, for a successor.
+    pub fn past(&self) -> Past {
+        self.state().past(self.manifest())
     }
 
     /// Whether this node rests, after [`Input::Rest`].

@@ -1,4 +1,4 @@
-//! What each member has given to a run. All nodes agree on it, but the model does not depend on it.
+//! What each member has given to a run. All nodes agree on it.
 
 use bincode::{Decode, Encode};
 

@@ -11,3 +11,4 @@ pub mod relative_loss;
 pub mod ruleset;
 pub mod script_loss;
 pub mod stopping;
+pub mod successor;

@@ -66,8 +66,7 @@ impl Schedule {
     /// That of a run which ends after this number of heights.
     pub fn new(manifest: &Manifest, heights: u64) -> Schedule {
         let rounds = heights * u64::from(manifest.rounds_per_height);
-        let decay_from = rounds as f64 * f64::from(manifest.decay_from_permille) / 1000.0;
-        Schedule { rounds, decay_from }
+        Schedule { rounds, decay_from: manifest.decay_from(rounds) }
     }
 
     /// The part of the height's learning rate that a round uses: all of it at first, and then falling linearly to zero.

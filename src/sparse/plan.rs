@@ -116,6 +116,8 @@ pub struct Planner<'a> {
     pub sparse: &'a Sparse,
     /// The part of the run, in 1/1000, after which the learning rate falls.
     pub decay_from_permille: u32,
+    /// The steps of the run's predecessors. They count for that share.
+    pub earlier_steps: u64,
     /// The time after which the run ends.
     pub time_limit_s: Option<f64>,
     /// Whether each member brings a file of rows.
@@ -334,7 +336,8 @@ impl Planner<'_> {
     }
 
     fn decay(&self, end: u64) -> Decay {
-        Decay { from: end * u64::from(self.decay_from_permille) / 1000, end }
+        let from = (self.earlier_steps + end) * u64::from(self.decay_from_permille) / 1000;
+        Decay { from: from.saturating_sub(self.earlier_steps), end }
     }
 }
 
@@ -402,6 +405,7 @@ pub(super) mod tests {
         Planner {
             sparse,
             decay_from_permille: 700,
+            earlier_steps: 0,
             time_limit_s: None,
             has_own_files: false,
             has_loss_reports: false,

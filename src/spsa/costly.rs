@@ -117,15 +117,24 @@ impl Budget {
     }
 }
 
+/// What the user has chosen, so that the plan must not change it.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Chosen {
+    /// The rows of a probe.
+    pub rows: bool,
+    /// The validation rows.
+    pub validation: bool,
+}
+
 /// Gives a new run of SPSA the records and heights that suit a loss of this `cost`, if that is costly.
-/// Returns whether it is. If the user has chosen the probes or `keeps_rows`, these stay.
-pub fn plan(manifest: &mut Manifest, cost: CallCost, budget: Budget, keeps_rows: bool) -> bool {
+/// Returns whether it is. What the user has `chosen` stays, and so do fixed probes.
+pub fn plan(manifest: &mut Manifest, cost: CallCost, budget: Budget, chosen: Chosen) -> bool {
     let members = manifest.founders.count();
     let Some((settings, usual)) = manifest.spsa.zip(RoundPlan::new(manifest, members, None)) else {
         return false;
     };
     let usual_s = cost.record_s(usual.table.probes(), usual.rows);
-    let keeps_rows = keeps_rows || settings.fixed;
+    let keeps_rows = chosen.rows || settings.fixed;
     let most_rows = manifest.batch.div_ceil(4).max(ROWS_MIN).min(manifest.batch);
     let best_rows = if keeps_rows { settings.rows } else { cost.best_rows(most_rows) };
     let all_s = match budget {
@@ -166,7 +175,7 @@ pub fn plan(manifest: &mut Manifest, cost: CallCost, budget: Budget, keeps_rows:
         manifest.rounds = rounds;
     }
     let row_s = cost.of(manifest.batch) / f64::from(manifest.batch);
-    let watched_rows = plan_heights(manifest, rounds, WATCHING_SHARE * record_s / row_s);
+    let watched_rows = plan_heights(manifest, rounds, WATCHING_SHARE * record_s / row_s, chosen);
     let costly = Costly { rounds: rounds.min(HORIZON_ROUNDS) as u32, watched_rows };
     manifest.spsa = Some(Spsa { probes, rows, costly: Some(costly), ..settings });
     true
@@ -184,16 +193,16 @@ fn record_s(probe_s: f64, members: usize, all_s: f64, usual_s: f64) -> f64 {
 
 /// Sets the heights and the validation rows of a run with this number of `rounds`, each of which leaves time for the
 /// loss of `spare_rows`. Returns the rows that the guard watches if there are no validation rows.
-fn plan_heights(manifest: &mut Manifest, rounds: u64, spare_rows: f64) -> u32 {
-    let for_watching = (f64::from(WATCHED_MIN) / spare_rows).min(rounds as f64 / HEIGHTS_MIN);
+fn plan_heights(manifest: &mut Manifest, rounds: u64, spare_rows: f64, chosen: Chosen) -> u32 {
+    let kept_rows = if chosen.validation { manifest.validation_rows } else { 0 };
+    let for_watching =
+        (f64::from(WATCHED_MIN.max(kept_rows)) / spare_rows).min(rounds as f64 / HEIGHTS_MIN);
     let per_height = (rounds as f64 / HEIGHTS).max(for_watching).round();
     let most = HEIGHT_ROUNDS_MAX.min(manifest.rounds_per_height_max().into());
     manifest.rounds_per_height = per_height.clamp(HEIGHT_ROUNDS_MIN, most) as u32;
     let affordable = (f64::from(manifest.rounds_per_height) * spare_rows) as u32;
-    manifest.validation_rows = match affordable < VALIDATION_ROWS_MIN {
-        true => 0,
-        false => manifest.validation_rows.min(affordable),
-    };
+    let fitting = if affordable < VALIDATION_ROWS_MIN { 0 } else { affordable };
+    manifest.validation_rows = manifest.validation_rows.min(fitting).max(kept_rows);
     affordable.clamp(WATCHED_MIN, VALIDATION_ROWS_MIN)
 }
 
@@ -240,7 +249,89 @@ pub fn learning_rate(manifest: &Manifest, progress: Progress) -> Option<f64> {
     let by_chance = squares * (1.0 - known) * (1.0 + DEVIATIONS * (2.0 / parameters).sqrt());
     let exact_distance = ((distance.powi(2) - by_chance).max(0.0) / known).sqrt();
     let walk = first_walk.max(WALK_OF_DISTANCE * exact_distance);
-    let farthest = HORIZON_ROUNDS.max(HORIZON_FACTOR * closed);
-    let horizon = rounds.map_or(planned_rounds, |rounds| rounds.min(farthest) as f64);
+    let horizon = rounds.map_or(planned_rounds, |rounds| horizon(manifest, closed, rounds));
     Some(walk * (directions as f64 / horizon).sqrt())
+}
+
+/// The rounds over which the walk is spread, if a run has `closed` some of its `rounds`. Those of its
+/// predecessors count, too.
+fn horizon(manifest: &Manifest, closed: u64, rounds: u64) -> f64 {
+    let earlier = manifest.earlier_rounds();
+    let farthest = HORIZON_ROUNDS.max(HORIZON_FACTOR * (earlier + closed));
+    (earlier + rounds).min(farthest) as f64
+}
+
+/// The walk of a learning `rate` in rounds with this number of `directions`, in a run that has
+/// `closed` some of its `rounds`.
+pub fn walk(manifest: &Manifest, rate: f64, directions: usize, closed: u64, rounds: u64) -> f64 {
+    rate * (horizon(manifest, closed, rounds) / directions as f64).sqrt()
+}
+
+/// Gives a successor the first learning rate that spreads its predecessor's `walk` over both runs.
+pub(crate) fn go_on(manifest: &mut Manifest, walk: f64) {
+    let Some([directions, planned_rounds]) = planned(manifest) else { return };
+    // Under a time limit, the first reports correct this guess.
+    let rounds = if manifest.time_limit_ms > 0 { planned_rounds as u64 } else { u64::MAX };
+    let horizon = horizon(manifest, 0, rounds.min(manifest.rounds_total()));
+    manifest.set_first_learning_rate(walk * (directions / horizon).sqrt());
+    if let Some(costly) = manifest.spsa.as_mut().and_then(|spsa| spsa.costly.as_mut()) {
+        costly.rounds = horizon as u32;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::run::manifest::{Founders, MethodKind};
+    use crate::run::successor::{Earlier, Past};
+    use crate::spsa::size;
+
+    /// A run of 96 rounds whose rows take 0.4 ms each.
+    fn costly_run(members: u16, chosen: Chosen) -> Manifest {
+        let mut run = Manifest {
+            method: MethodKind::Spsa,
+            founders: Founders::Minimum(members),
+            rounds: 96,
+            validation_rows: 200,
+            ..Manifest::template()
+        };
+        run.subspace.step_auto = true;
+        run.spsa = Some(size::settings(&run, None, None));
+        assert!(plan(&mut run, CallCost { call_s: 0.0, row_s: 4e-4 }, Budget::Rounds, chosen));
+        run
+    }
+
+    #[test]
+    fn validation_rows_that_the_user_has_asked_for_stay() {
+        assert!(costly_run(1, Chosen::default()).validation_rows < 200);
+        let chosen = Chosen { validation: true, ..Chosen::default() };
+        assert_eq!(costly_run(1, chosen).validation_rows, 200);
+    }
+
+    #[test]
+    fn the_rest_of_a_run_has_its_learning_rate_however_many_members_found_it() {
+        let whole = costly_run(16, Chosen::default());
+        let directions = planned(&whole).unwrap()[0] as usize;
+        let rate = whole.first_learning_rate();
+        let rounds = whole.rounds_total();
+        let closed = rounds - u64::from(whole.rounds_per_height);
+        let past = Past {
+            method: whole.method,
+            has_local_steps: false,
+            earlier: Earlier { rounds: closed, step_24: whole.step_24 },
+            learning_rate: rate,
+            walk: Some(walk(&whole, rate, directions, closed, rounds)),
+        };
+        let rest = Manifest { founders: Founders::Minimum(1), rounds: rounds - closed, ..whole };
+        let progress = Progress {
+            closed: 1,
+            rounds: Some(rest.rounds),
+            directions,
+            squares: 0.0,
+            distance: 0.0,
+            parameters: 10_000,
+        };
+        let proposed = learning_rate(&rest.going_on_from(&past), progress).unwrap();
+        assert!((proposed / rate - 1.0).abs() < 1e-4, "{proposed} {rate}");
+    }
 }

@@ -24,11 +24,16 @@ const TRIES_PER_PART: usize = 32;
 /// A member loses its part if its records have not counted for this number of heights.
 pub(crate) const HOLDING_HEIGHTS: u64 = 3;
 
+/// For this number of rounds in which a member has counted, one in which it has not is forgiven.
+/// Honest members are left out in up to a hundredth of their rounds.
+const FORGIVEN_AFTER: u64 = 20;
+
 /// Whether the other members leave a part of the rows to a member with this credit `now`, and
 /// [`HOLDING_HEIGHTS`] `earlier`.
 ///
 /// A member that was only away gets its part back. One that the defense has left out for that long
-/// in all does not. Near the optimum a liar passes the tests again, and with rows that nobody else
+/// in all, beyond what chance explains, does not.
+/// Near the optimum a liar passes the tests again, and with rows that nobody else
 /// draws, it would make the model worse on them unopposed.
 pub(crate) fn holds_a_part(
     now: Credit,
@@ -37,7 +42,8 @@ pub(crate) fn holds_a_part(
     rounds_per_height: u32,
 ) -> bool {
     let is_new = now == Credit::default() && is_active;
-    let is_trusted = now.left_out < HOLDING_HEIGHTS * u64::from(rounds_per_height);
+    let unforgiven = now.left_out.saturating_sub(now.steps / FORGIVEN_AFTER);
+    let is_trusted = unforgiven < HOLDING_HEIGHTS * u64::from(rounds_per_height);
     is_new || (is_trusted && now.steps > earlier.steps)
 }
 
@@ -124,7 +130,8 @@ mod tests {
         assert!(!holds(credit(16, 0), credit(16, 0)), "one that pauses");
         assert!(holds(credit(17, 0), credit(16, 0)), "one that is back");
         assert!(holds(credit(90, 23), credit(70, 19)), "one that fails a test now and then");
-        assert!(!holds(credit(90, 24), credit(66, 24)), "a liar that passes again");
+        assert!(holds(credit(9000, 90), credit(8976, 90)), "one that does so in a long run");
+        assert!(!holds(credit(90, 40), credit(66, 40)), "a liar that passes again");
     }
 
     #[test]

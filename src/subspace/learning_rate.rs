@@ -23,7 +23,7 @@
 use std::str::FromStr;
 
 use crate::model::objective::ModelSpec;
-use crate::run::manifest::LOCAL_STEPS_MAX;
+use crate::run::manifest::{LOCAL_STEPS_MAX, Manifest};
 use crate::spsa::lb8;
 
 /// The part of the equation's step that is used, in runs without local steps. Projected gradients are measured at models that are up
@@ -111,6 +111,18 @@ impl Path {
         let multiple = self.share * distance.share * (towards / (self.rescaled * known)).sqrt();
         (multiple.is_finite() && multiple > 0.0).then_some(multiple)
     }
+}
+
+/// The [`Path::multiple`] of the learning `rate` for a run and its predecessors together, after this
+/// number of its own `rounds`.
+///
+/// The square of the rule's result is a squared distance per round, and the run's first rate is that
+/// result for the earlier rounds. If both ways are at right angles, their squared distances add up.
+pub fn with_earlier(manifest: &Manifest, multiple: f64, rate: f64, rounds: u64) -> f64 {
+    let Some(earlier) = manifest.earlier else { return multiple };
+    let earlier_part = earlier.rounds as f64 / (earlier.rounds + rounds) as f64;
+    let earlier_multiple = manifest.first_learning_rate() / rate;
+    (earlier_part * earlier_multiple.powi(2) + (1.0 - earlier_part) * multiple.powi(2)).sqrt()
 }
 
 /// The byte for a multiple; `None` abstains.

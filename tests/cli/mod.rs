@@ -6,6 +6,7 @@ pub(crate) mod baselines;
 pub(crate) mod claims;
 mod cycles;
 pub(crate) mod defaults;
+mod from_model;
 pub(crate) mod layers;
 pub(crate) mod local;
 pub(crate) mod manual;

@@ -6,6 +6,7 @@ use anyhow::Result;
 use rumormill::data::Dataset;
 use rumormill::model::objective::Evaluation;
 use rumormill::model::params::State;
+use rumormill::run::successor::Past;
 use serde_json::json;
 
 use crate::black_box;
@@ -14,18 +15,36 @@ use crate::daemon::compute::FinalModel;
 use crate::daemon::report::classes::ClassReport;
 use crate::daemon::report::measure::Measure;
 use crate::prepare::script::fixed_file;
-use crate::storage::export;
+use crate::storage::export::{self, Provenance};
 use crate::storage::file::write_atomically;
 use crate::storage::models::HeldOut;
+use crate::storage::training::Training;
+
+/// Where the model of a run comes from, which has these rounds and this `past`.
+pub(crate) fn provenance(
+    file: &RunFile,
+    round: u64,
+    past: Option<Past>,
+    members: Option<String>,
+) -> Provenance {
+    Provenance {
+        run: file.run.run_id().to_string(),
+        round,
+        model: file.run.model.clone(),
+        fixed: fixed_file(&file.node.inputs),
+        members,
+        black_box: file.run.black_box.clone(),
+        training: past.and_then(|past| Training::of(&file.run, past)),
+    }
+}
 
 /// Writes the model of a run into a new folder. A language model gets its tokenizer, too.
 pub(crate) fn export_folder(
     folder: &Path,
-    file: &RunFile,
+    #[cfg_attr(not(feature = "language"), expect(unused_variables))] file: &RunFile,
     dataset: &Dataset,
-    round: u64,
     state: &State,
-    members: Option<String>,
+    origin: Provenance,
 ) -> Result<()> {
     // Without the feature, no such model has been loaded.
     #[cfg(feature = "language")]
@@ -33,18 +52,8 @@ pub(crate) fn export_folder(
         let weights = file.node.inputs.weights.as_deref();
         super::language_export::export(weights, &spec, dataset, state, folder)?;
         let path = folder.join(crate::daemon::report::members::FILE_NAME);
-        return members.map_or(Ok(()), |json| write_atomically(&path, json));
+        return origin.members.map_or(Ok(()), |json| write_atomically(&path, json));
     }
-    let (run, model) = (file.run.run_id().to_string(), file.run.model.clone());
-    let fixed = fixed_file(&file.node.inputs);
-    let origin = export::Provenance {
-        run,
-        round,
-        model,
-        fixed,
-        members,
-        black_box: file.run.black_box.clone(),
-    };
     export::write_folder(folder, &origin, dataset, state)?;
     let table = origin.black_box.and_then(|settings| black_box::table(state, &settings));
     table.map_or(Ok(()), |table| write_atomically(&folder.join(black_box::PARAMETERS_NAME), table))

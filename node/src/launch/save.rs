@@ -16,7 +16,7 @@ use crate::config::run_file::RunFile;
 use crate::daemon::compute::{FinalModel, OnModel};
 use crate::daemon::report::measure::Measure;
 use crate::launch::export::describe;
-use crate::launch::export::export_folder;
+use crate::launch::export::{export_folder, provenance};
 use crate::member::directory::home;
 use crate::prepare::language::folder_bytes;
 use crate::storage::file::write_atomically;
@@ -142,7 +142,8 @@ impl Keeper {
         let FinalModel { round, state, test, .. } = *model;
         let write = |path: &Path| {
             busy("writing the model", || {
-                export_folder(path, &self.file, &self.dataset, round, state, model.members.clone())
+                let origin = provenance(&self.file, round, model.past, model.members.clone());
+                export_folder(path, &self.file, &self.dataset, state, origin)
             })
         };
         // The folder must still be new when the node goes on. But the run of a script without a limit has no other end.

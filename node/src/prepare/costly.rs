@@ -5,7 +5,7 @@ use std::time::Instant;
 use anyhow::{Result, ensure};
 use rumormill::model::objective::Scratch;
 use rumormill::run::manifest::Spsa;
-use rumormill::spsa::costly::{self, Budget, CallCost, ROWS_MIN};
+use rumormill::spsa::costly::{self, Budget, CallCost, Chosen, ROWS_MIN};
 use rumormill::spsa::size::{self, RoundPlan};
 use rumormill::spsa::width::Trials;
 use rumormill::subspace::learning_rate::StepChoice;
@@ -18,14 +18,14 @@ use crate::prepare::prepared::{Prepared, cores};
 const TIMINGS: usize = 3;
 
 impl Prepared {
-    /// Gives the run the plan for a costly loss, if it has one. The user may have chosen its rows.
+    /// Gives the run the plan for a costly loss, if it has one.
     ///
     /// # Errors
     /// The loss fails.
-    pub(super) fn plan_for_cost(&mut self, budget: Budget, keeps_rows: bool) -> Result<()> {
+    pub(super) fn plan_for_cost(&mut self, budget: Budget, chosen: Chosen) -> Result<()> {
         let cost = busy("timing the loss", || self.call_cost())?;
         self.works()?;
-        if costly::plan(&mut self.manifest, cost, budget, keeps_rows) {
+        if costly::plan(&mut self.manifest, cost, budget, chosen) {
             self.note_cost(cost);
         } else if let Some(settings) = self.manifest.spsa.filter(|spsa| !spsa.fixed) {
             let committee = size::is_cheap(&self.manifest, cost.record_s(0, settings.rows));
@@ -52,7 +52,8 @@ impl Prepared {
     /// Such a loss is not costly, or it shows no curvature.
     pub fn pretend_cost(&mut self, cost: CallCost, seconds: f64) -> Result<()> {
         self.manifest.spsa = Some(size::settings(&self.manifest, None, None));
-        let is_costly = costly::plan(&mut self.manifest, cost, Budget::Seconds(seconds), false);
+        let is_costly =
+            costly::plan(&mut self.manifest, cost, Budget::Seconds(seconds), Chosen::default());
         ensure!(is_costly && self.calibrate_costly(StepChoice::Auto)?, "the loss is cheap or flat");
         self.manifest.rounds = ENDLESS;
         self.manifest.time_limit_ms = (1000.0 * seconds) as u64;

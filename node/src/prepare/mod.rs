@@ -8,6 +8,7 @@ mod black_box;
 mod costly;
 mod defaults;
 mod existing;
+mod from_model;
 pub mod lab;
 pub mod language;
 pub(crate) mod loss;

@@ -248,6 +248,7 @@ impl RunDescription {
             let most_s = left_s * EVALUATION_SHARE / (1.0 + EVALUATION_SHARE);
             run.limit_time(limit_s, done_s, again_s + end_s + most_s.min(all_s * turns.max(1.0)));
         }
+        run.manifest = self.after_earlier_model(run.manifest)?;
         run.works()?;
         run.manifest.check()?;
         Ok(run)

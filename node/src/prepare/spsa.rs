@@ -7,7 +7,7 @@ use rumormill::data::shard::Shards;
 use rumormill::model::direction::Basis;
 use rumormill::model::objective::{Goals, ModelSpec};
 use rumormill::run::manifest::{Manifest, SEATS, Spsa, Width};
-use rumormill::spsa::costly::Budget;
+use rumormill::spsa::costly::{Budget, Chosen};
 use rumormill::spsa::row_parts;
 use rumormill::spsa::size::{self, RoundPlan};
 use rumormill::spsa::width::Trials;
@@ -98,8 +98,12 @@ impl RunDescription {
             (None, None) if is_language => Budget::AtLeastSeconds(LANGUAGE_S / nodes as f64),
             (None, None) => Budget::Work,
         };
-        // A row of generated text has many predictions.
-        run.plan_for_cost(budget, self.batch.is_some() || predicts)?;
+        let chosen = Chosen {
+            // A row of generated text has many predictions.
+            rows: self.batch.is_some() || predicts,
+            validation: self.validation_rows.is_some(),
+        };
+        run.plan_for_cost(budget, chosen)?;
         if run.manifest.costly().is_some() && budget.is_time() {
             run.manifest.rounds = ENDLESS;
         }

@@ -19,6 +19,7 @@ use rumormill::run::manifest::BlackBox;
 use serde_json::{Value, json};
 
 use crate::storage::file::write_atomically;
+use crate::storage::training::{self, Training};
 use crate::storage::{clip, onnx};
 
 /// Where a model comes from.
@@ -36,6 +37,8 @@ pub struct Provenance {
     pub members: Option<String>,
     /// For a black box: the settings that say what its model means.
     pub black_box: Option<BlackBox>,
+    /// Its training, if `--from` can go on with that.
+    pub training: Option<Training>,
 }
 
 impl Provenance {
@@ -48,7 +51,10 @@ impl Provenance {
             ("rumormill_state_hash", hex::encode(state.hash())),
         ];
         let members = self.members.clone().map(|members| ("rumormill_members", members));
-        entries.into_iter().chain(members).map(|(key, value)| (key.to_owned(), value)).collect()
+        let training =
+            self.training.as_ref().map(|known| (training::KEY, json!(known).to_string()));
+        let all = entries.into_iter().chain(members).chain(training);
+        all.map(|(key, value)| (key.to_owned(), value)).collect()
     }
 
     /// Whether only a program of the user knows the model's layers.

@@ -18,5 +18,6 @@ pub mod resume;
 pub mod revoked;
 pub mod run_key;
 pub mod running;
+pub mod training;
 pub mod warm;
 pub mod weights;

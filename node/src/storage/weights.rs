@@ -119,7 +119,7 @@ pub fn read(path: &Path) -> Result<(Vec<TensorSpec>, Vec<f32>)> {
     Ok((tensors, values))
 }
 
-fn open(path: &Path) -> Result<TensorsFile<File>> {
+pub(super) fn open(path: &Path) -> Result<TensorsFile<File>> {
     let file = File::open(path).with_context(|| format!("cannot read {}", path.display()))?;
     TensorsFile::open(file).with_context(|| path.display().to_string())
 }

@@ -225,6 +225,11 @@ impl Manifest {
             "version",
             "must be above {MOMENTA_VERSION} for earlier_members"
         );
+        require!(
+            version > MOMENTA_VERSION || self.earlier.is_none(),
+            "version",
+            "must be above {MOMENTA_VERSION} for earlier"
+        );
         let has_guests = matches!(self.founders, Founders::Minimum(2..));
         require!(
             version > HARDENED_VERSION

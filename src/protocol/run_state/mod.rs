@@ -13,6 +13,7 @@
 mod duty;
 mod loss;
 mod membership;
+mod past;
 mod settings;
 mod snapshot;
 

@@ -71,6 +71,8 @@ impl Manifest {
             ("rounds_per_height", self.rounds_per_height.into(), fewest, most),
             ("batch", self.batch.into(), 1, 1 << 16),
             ("step_24", self.step_24.into(), 1, (1 << 32) - 1),
+            ("earlier.rounds", self.earlier_rounds(), 0, 1 << 48),
+            ("earlier.step_24", self.original_step_24().into(), 1, (1 << 32) - 1),
             ("decay_from_permille", self.decay_from_permille.into(), 0, 1000),
         ])?;
         self.check_subspace()?;

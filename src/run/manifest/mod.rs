@@ -36,6 +36,7 @@ use crate::data::schema::Schema;
 use crate::model::objective::{ModelSpec, SCRIPT};
 use crate::run::continuation::{Continuation, Succession};
 use crate::run::failure::Baseline;
+use crate::run::successor::Earlier;
 use crate::run::{guard, stopping};
 use crate::sparse::settings::Sparse;
 
@@ -214,6 +215,9 @@ pub struct Manifest {
     /// The members of that run. They are admitted by their keys.
     #[serde(default, skip_serializing_if = "is_default")]
     pub earlier_members: Vec<NodeId>,
+    /// The training that the base model has had, if this run goes on with it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub earlier: Option<Earlier>,
     /// The training method.
     #[serde(default, skip_serializing_if = "is_default")]
     pub method: MethodKind,
@@ -321,6 +325,7 @@ impl Manifest {
             lab: false,
             continues: None,
             earlier_members: Vec::new(),
+            earlier: None,
             method: MethodKind::Subspace,
             guard: false,
             baseline: None,
@@ -483,9 +488,16 @@ impl Manifest {
         self.ruleset().revocation && self.admission != Admission::Open
     }
 
-    /// The identity from which directions, minibatches and permutations are drawn. It depends on the seed alone, so
-    /// another run can repeat the same training.
+    /// The identity from which directions, minibatches and permutations are drawn. It depends on
+    /// the seed, so another run can repeat the same training. A successor draws new ones.
     pub fn draws(&self) -> RunId {
+        let Some(earlier) = self.earlier else { return self.lasting_draws() };
+        let material = [self.seed, earlier.rounds].map(u64::to_le_bytes).concat();
+        RunId(blake3::derive_key("rumormill v26 later draws", &material))
+    }
+
+    /// The identity from which a run draws what its successors keep: the validation rows.
+    pub fn lasting_draws(&self) -> RunId {
         RunId(blake3::derive_key("rumormill v3 draws", &self.seed.to_le_bytes()))
     }
 

@@ -57,6 +57,7 @@ impl Manifest {
         Some(Planner {
             sparse: self.sparse.as_ref()?,
             decay_from_permille: self.decay_from_permille,
+            earlier_steps: self.earlier_rounds(),
             time_limit_s: self.time_limit_s(),
             has_own_files: self.schema.is_some(),
             outlook: None,

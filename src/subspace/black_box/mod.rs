@@ -26,7 +26,7 @@ pub use domain::{Domain, Probes, START_MAX, slope};
 pub use search::{Findings, Pair, Search};
 
 use super::learning_rate::Distance;
-use crate::run::manifest::{BlackBox, FIRST_RATE};
+use crate::run::manifest::{BlackBox, FIRST_RATE, Manifest};
 use crate::spsa::lb8;
 
 /// No difference counts for more than this many medians. So one lucky episode does not decide a round.
@@ -62,15 +62,35 @@ pub(super) fn normalized(differences: &[Option<f64>]) -> Vec<f64> {
     clipped.map(|value| value / length).collect()
 }
 
-/// The learning rate after this number of rounds, whose squared lengths add up to `squares`.
-///
-/// Updates of pure noise lead as far as the root of `squares`. What the model has come beyond that shows a slope, and lengthens the
-/// steps, as with CMA-ES's evolution path. Otherwise they fall with the root of the rounds, and so average the noise away.
-pub fn learning_rate(distance: Distance, squares: f64, rounds: u64) -> f64 {
-    let by_chance = squares * (1.0 + (2.0 / distance.parameters as f64).sqrt());
-    let beyond = (distance.rms.powi(2) - by_chance).max(0.0).sqrt();
-    (GAIN * beyond).max(FIRST_RATE * EARLIER_ROUNDS.sqrt())
-        / (rounds as f64 + EARLIER_ROUNDS).sqrt()
+/// The learning rate before a run's first round, and the rounds over which it has fallen.
+#[derive(Clone, Copy, Debug)]
+pub struct Start {
+    rate: f64,
+    rounds: f64,
+}
+
+impl Start {
+    /// That of a run without a predecessor.
+    const FIRST: Start = Start { rate: FIRST_RATE, rounds: EARLIER_ROUNDS };
+
+    /// That of a run.
+    pub fn of(manifest: &Manifest) -> Start {
+        let Some(earlier) = manifest.earlier else { return Start::FIRST };
+        let rounds = EARLIER_ROUNDS + earlier.rounds as f64;
+        let least = FIRST_RATE * (EARLIER_ROUNDS / rounds).sqrt();
+        Start { rate: manifest.first_learning_rate().max(least), rounds }
+    }
+
+    /// The learning rate after this number of rounds, whose squared lengths add up to `squares`.
+    ///
+    /// Updates of pure noise lead as far as the root of `squares`. What the model has come beyond
+    /// that shows a slope, and lengthens the steps, as with CMA-ES's evolution path. Otherwise they
+    /// fall with the root of the rounds, and so average the noise away.
+    pub fn learning_rate(self, distance: Distance, squares: f64, rounds: u64) -> f64 {
+        let by_chance = squares * (1.0 + (2.0 / distance.parameters as f64).sqrt());
+        let beyond = (distance.rms.powi(2) - by_chance).max(0.0).sqrt();
+        (GAIN * beyond).max(self.rate * self.rounds.sqrt()) / (rounds as f64 + self.rounds).sqrt()
+    }
 }
 
 impl BlackBox {
@@ -114,7 +134,8 @@ mod tests {
     fn steps_grow_on_a_slope_and_fall_in_noise() {
         let distance = |rms| Distance { rms, parameters: 32, shortened: 1.0, share: 1.0 };
         // Twelve updates of length 0.25, in a line and at right angles.
-        let [line, noise] = [3.0, 0.75f64.sqrt()].map(|rms| learning_rate(distance(rms), 0.75, 12));
+        let [line, noise] =
+            [3.0, 0.75f64.sqrt()].map(|rms| Start::FIRST.learning_rate(distance(rms), 0.75, 12));
         assert!(line > 1.0 && noise == 0.125, "{line} {noise}");
     }
 

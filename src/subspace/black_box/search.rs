@@ -8,7 +8,7 @@
 //! ```
 //!
 //! `A` is the [`Shape`]. All this holds only while the [`Noise`] is low. Otherwise probes return to the width of sigma, and the rate
-//! follows [the rule for noise](super::learning_rate).
+//! follows [the rule for noise](Start::learning_rate).
 //!
 //! A search follows from seeds and bytes alone. It uses only arithmetic and square roots, which have the same bits on every system.
 //! Its constants are fitted to instances 11 to 35 of COCO's functions (`experiments/results/black-boxes`).
@@ -21,7 +21,7 @@ use super::domain::Domain;
 use super::leanings::Leanings;
 use super::noise::{Noise, TwinSchedule};
 use super::shape::Shape;
-use super::{dot, learning_rate};
+use super::{Start, dot};
 use crate::base::id::{Origin, Round, RunId, Slot};
 use crate::base::sample::KeyedRng;
 use crate::run::manifest::{FIRST_RATE, Manifest};
@@ -85,6 +85,8 @@ pub struct Pair {
 pub struct Findings<'a> {
     /// The round.
     pub round: Round,
+    /// How the run has begun.
+    pub start: Start,
     /// Its pairs, without draws.
     pub pairs: &'a [Pair],
     /// The number of pairs with a result, draws included.
@@ -213,7 +215,7 @@ impl Search {
             if self.noise.is_low {
                 next.adapt(&update, coverage);
             } else {
-                next.average_noise(found.round);
+                next.average_noise(found.start, found.round);
             }
             next.extend_path(&update, coverage, found.members.len());
         } else if found.measured > 0 && found.pairs.is_empty() {
@@ -298,12 +300,12 @@ impl Search {
     }
 
     /// Widens the probes, and lets the rate fall slowly enough to average the noise away.
-    fn average_noise(&mut self, round: Round) {
+    fn average_noise(&mut self, start: Start, round: Round) {
         self.width = (self.width * WIDENING).min(1.0);
         let parameters = self.offset.len();
         let rms = (dot(&self.offset, &self.offset) / parameters as f64).sqrt();
         let distance = Distance { rms, parameters, shortened: 1.0, share: 1.0 };
-        let usual = learning_rate(distance, self.squares, round.0 + 1);
+        let usual = start.learning_rate(distance, self.squares, round.0 + 1);
         let wanted = if self.width < 1.0 { self.width * usual.min(FIRST_RATE) } else { usual };
         let rate = wanted.clamp(self.rate / NOISY_CHANGE_MAX, self.rate * NOISY_CHANGE_MAX);
         self.rate = rate.clamp(RATES[0], RATES[1]);

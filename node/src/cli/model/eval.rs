@@ -8,7 +8,7 @@ use rumormill::model::objective::{BLACK_BOX, Objective, Scratch, Split};
 
 use crate::cli::model::hints::HintFlags;
 use crate::cli::model::models::{announce_kept, kept_by_name};
-use crate::cli::model::source::{ModelSource, model};
+use crate::cli::model::source::{ModelSource, NodeModel, model};
 use crate::cli::which_run::LastRun;
 use crate::config::busy::busy;
 use crate::console::inline;
@@ -55,7 +55,7 @@ pub(crate) fn run(args: &EvalArgs) -> Result<u8> {
         announce_kept(&kept);
         return report(args.json, &held_out.object, &held_out.text);
     }
-    let (mut file, mut prepared, id, state) = model(&args.source)?;
+    let NodeModel { mut file, mut prepared, id, state, past } = model(&args.source)?;
     ensure!(!file.run.is_black_box(), NO_ROWS);
     if args.program.is_some() {
         file.node.inputs.program.clone_from(&args.program);
@@ -97,6 +97,7 @@ pub(crate) fn run(args: &EvalArgs) -> Result<u8> {
     let judged_model = FinalModel {
         failure: None,
         members: None,
+        past,
         state: &state,
         test: &evaluation,
         round: id.round,

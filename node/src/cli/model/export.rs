@@ -6,17 +6,16 @@ use anyhow::Result;
 use rumormill::model::objective::{BLACK_BOX, ModelSpec};
 
 use crate::cli::model::models::{announce_kept, kept_by_name};
-use crate::cli::model::source::{ModelSource, check_trained, model};
+use crate::cli::model::source::{ModelSource, NodeModel, check_trained, model};
 use crate::cli::which_run::{LastRun, announce, directory_with_model, run_of};
 use crate::console::{refuse_if, usage};
 use crate::daemon::report::members;
-use crate::launch::export::export_folder;
+use crate::launch::export::{export_folder, provenance};
 use crate::member::directory::home;
 use crate::member::replay::run_file;
 use crate::output::{
     Kind, Output, check_new_folder, copy_model_folder, files_of_node, originals_of_node,
 };
-use crate::prepare::script::fixed_file;
 use crate::storage::export;
 use crate::storage::file::newest;
 use crate::storage::models::{KeptModel, MODEL, kept};
@@ -131,7 +130,7 @@ fn export_node(args: &ExportArgs, directory: &Path) -> Result<()> {
         return Ok(());
     }
 
-    let (file, prepared, id, state) = model(&source)?;
+    let NodeModel { file, prepared, id, state, past } = model(&source)?;
     if args.source.data_dir.is_none() {
         check_trained(&file, &id)?;
     }
@@ -140,19 +139,11 @@ fn export_node(args: &ExportArgs, directory: &Path) -> Result<()> {
         let lines = members::kept(&newest(directory)).unwrap_or_default();
         members.extend(lines.into_iter().map(|line| line.own));
     }
-    let members = members::exported(&members);
+    let origin = provenance(&file, id.round, past, members::exported(&members));
     if is_folder {
         // With the names and files of the original folder.
-        export_folder(args.out(), &file, &prepared.dataset, id.round, &state, members)?;
+        export_folder(args.out(), &file, &prepared.dataset, &state, origin)?;
     } else {
-        let origin = export::Provenance {
-            run: id.run.to_string(),
-            round: id.round,
-            model: file.run.model.clone(),
-            fixed: fixed_file(&file.node.inputs),
-            members,
-            black_box: file.run.black_box.clone(),
-        };
         let write = match args.format {
             ExportFormat::Safetensors => export::write,
             ExportFormat::Onnx => export::write_onnx,

@@ -17,7 +17,7 @@ use crate::cli::which_run::LastRun;
 use crate::config::look::look;
 use crate::daemon::report::classes::ClassReport;
 use crate::launch::earlier_model::named;
-use crate::launch::export::export_folder;
+use crate::launch::export::{export_folder, provenance};
 use crate::storage::exported::{Exported, Prediction};
 use crate::storage::log::LOG_NAME;
 use crate::storage::models::{ADAPTER, MODEL};
@@ -117,19 +117,13 @@ const EXPORT_NAME: &str = "model";
 /// A temporary folder with an export of a node's certified model. The node may be running.
 fn exported(directory: &Path, is_named: bool) -> Result<TempDir> {
     let source = ModelSource { data_dir: Some(directory.to_owned()), checkpoint: None };
-    let (file, prepared, id, state) = source::model(&source)?;
+    let source::NodeModel { file, prepared, id, state, past } = source::model(&source)?;
     if !is_named {
         source::check_trained(&file, &id)?;
     }
     let folder = tempfile::tempdir().context("cannot make a temporary folder")?;
-    export_folder(
-        &folder.path().join(EXPORT_NAME),
-        &file,
-        &prepared.dataset,
-        id.round,
-        &state,
-        None,
-    )?;
+    let origin = provenance(&file, id.round, past, None);
+    export_folder(&folder.path().join(EXPORT_NAME), &file, &prepared.dataset, &state, origin)?;
     say!("using the model of {} after round {}", directory.display(), id.round);
     Ok(folder)
 }

@@ -4,6 +4,7 @@ use std::path::PathBuf;
 
 use anyhow::{Result, ensure};
 use rumormill::model::params::State;
+use rumormill::run::successor::Past;
 
 use crate::cli::which_run::directory_with_model;
 use crate::config::run_file::RunFile;
@@ -34,17 +35,28 @@ pub(crate) fn check_trained(file: &RunFile, id: &CheckpointId) -> Result<()> {
     Ok(())
 }
 
+/// The model of a data directory, with its run.
+pub(crate) struct NodeModel {
+    pub(crate) file: RunFile,
+    pub(crate) prepared: Prepared,
+    pub(crate) id: CheckpointId,
+    pub(crate) state: State,
+    /// Its training. A checkpoint alone does not tell that.
+    pub(crate) past: Option<Past>,
+}
+
 /// Loads the model for a command.
-pub(crate) fn model(source: &ModelSource) -> Result<(RunFile, Prepared, CheckpointId, State)> {
+pub(crate) fn model(source: &ModelSource) -> Result<NodeModel> {
     let directory = &directory_with_model(source.data_dir.as_deref())?;
     if let Some(path) = &source.checkpoint {
         let mut file = run_file(&newest(directory))?;
         let prepared = rows::prepare(&mut file, &newest(directory))?;
         let Checkpoint { id, state } =
             checkpoint::read(path, file.run.run_id(), &prepared.task.base)?;
-        return Ok((file, prepared, id, state));
+        return Ok(NodeModel { file, prepared, id, state, past: None });
     }
     let Replayed { file, prepared, id, state, protocol, .. } = Replayed::read(directory, false)?;
     let round = protocol.state().best_round(&file.run).unwrap_or(id.round);
-    Ok((file, prepared, CheckpointId { round, ..id }, state))
+    let id = CheckpointId { round, ..id };
+    Ok(NodeModel { file, prepared, id, state, past: Some(protocol.past()) })
 }

@@ -9,6 +9,7 @@ use rumormill::model::params::State;
 use rumormill::protocol::Protocol;
 use rumormill::run::failure::{Baseline, Failure};
 use rumormill::run::manifest::Manifest;
+use rumormill::run::successor::Past;
 use rumormill::sparse::gram::{Comparison, Gram};
 use rumormill::subspace::projected_gradient::Gradient;
 use tokio::sync::{mpsc, oneshot};
@@ -121,6 +122,7 @@ impl Compute {
                 .tell_script(ScriptEvent::RunEnded(plan.first_step + u64::from(plan.steps)));
         }
         let keep = self.on_model.take().map(|on_model| -> Keep {
+            let past = Some(protocol.past());
             let baseline = self.baseline.filter(|_| is_finished);
             let objective = self.trainer.objective().filter(|_| round > 0);
             Box::new(move |state, test| {
@@ -131,7 +133,7 @@ impl Compute {
                 let (test, state) =
                     better.as_ref().map_or((test, state), |(test, state)| (test, state));
                 let failure = baseline.and_then(|baseline| baseline.failure(test));
-                on_model(FinalModel { state, test, round, is_finished, failure, members });
+                on_model(FinalModel { state, test, round, is_finished, failure, members, past });
             })
         });
         self.trainer.report(keep)
@@ -152,6 +154,8 @@ pub struct FinalModel<'a> {
     pub failure: Option<Failure>,
     /// What each member has given, as JSON, if that is known.
     pub members: Option<String>,
+    /// The training that it has had, if that is known.
+    pub past: Option<Past>,
 }
 
 /// Gets the final model, in the trainer's thread.

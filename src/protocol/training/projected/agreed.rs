@@ -256,7 +256,7 @@ pub(super) fn conclude(
     let has_lost = state.guard().is_some_and(|guard| guard.is_above_base(report.loss));
     let least_step = match has_lost && manifest.costly().is_some() {
         true => 0.0,
-        false => guard::least_step(state.learning_rate(manifest, 0), adjusts),
+        false => guard::least_step(manifest.original_learning_rate(), adjusts),
     };
     let Watched { mut stopping, guard, rollback, learning_rate_max } =
         state.watch_loss(manifest, heights_max, report, (pace.usual, pace_next.usual), least_step);
@@ -451,7 +451,7 @@ fn next_learning_rate(
 ) -> f64 {
     let after = state.learning_rate(manifest, settings.height + 1);
     let most = match (manifest.subspace.step_auto, manifest.has_local_steps()) {
-        (true, true) => learning_rate::longest(&manifest.model, state.learning_rate(manifest, 0))
+        (true, true) => learning_rate::longest(&manifest.model, manifest.original_learning_rate())
             .min(LEARNING_RATE_MAX),
         (true, false) => LEARNING_RATE_MAX,
         // A given size only falls, if it raises the loss.

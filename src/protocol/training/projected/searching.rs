@@ -13,7 +13,7 @@ use crate::protocol::agreed::HeightSettings;
 use crate::protocol::deciding::Deciding;
 use crate::protocol::run::Run;
 use crate::run::manifest::Manifest;
-use crate::subspace::black_box::{Domain, Findings, Pair, Probes, Search, noise};
+use crate::subspace::black_box::{Domain, Findings, Pair, Probes, Search, Start, noise};
 
 /// The searches after the last rounds.
 #[derive(Debug)]
@@ -99,6 +99,7 @@ impl ProjectedTraining {
         };
         let found = Findings {
             round: Round(round),
+            start: Start::of(manifest),
             pairs: &Vec::from_iter(members.iter().filter_map(pair)),
             measured: members.len(),
             noise: noise::level(&records.twins(within, counts), assignments.values()),

@@ -468,7 +468,8 @@ impl ProjectedTraining {
         };
         let multiple = match manifest.subspace.step_auto {
             true if manifest.is_black_box() => {
-                let rate = black_box::learning_rate(distance, lengths.squares, self.rounds.closed);
+                let start = black_box::Start::of(manifest);
+                let rate = start.learning_rate(distance, lengths.squares, self.rounds.closed);
                 Some(rate / step_of(last))
             }
             true if manifest.costly().is_some() => {
@@ -486,7 +487,9 @@ impl ProjectedTraining {
                 };
                 costly::learning_rate(manifest, progress).map(|rate| rate / step_of(last))
             }
-            true => path.multiple(distance),
+            true => path.multiple(distance).map(|multiple| {
+                learning_rate::with_earlier(manifest, multiple, step_of(last), self.rounds.closed)
+            }),
             false => Some(1.0),
         };
         let multiple = match distance.shortened < 1.0 {

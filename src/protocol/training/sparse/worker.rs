@@ -361,7 +361,7 @@ impl Worker {
             is_alone,
             are_most_behind: are_most_behind(agreed),
             is_pause_near: self.script.is_pause_near(agreed, round.plan.steps),
-            learning_rate: settings.learning_rate,
+            learning_rate: settings.learning_rate * run.rules.manifest.first_decay_factor(),
             sends,
             overshoot: agreed
                 .state

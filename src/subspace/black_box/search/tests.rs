@@ -31,8 +31,16 @@ fn minimize(f: impl Fn(&[f64]) -> f64, lie: Option<Lie>, faulty: usize, seed: u6
         };
         let pairs = &Vec::from_iter((0..).zip(normalized(&slopes)).map(pair));
         let (measured, members) = (slopes.len(), &members[..]);
-        let found =
-            Findings { round, pairs, measured, noise: None, schedule: 1.0, members, faulty };
+        let found = Findings {
+            round,
+            start: Start::FIRST,
+            pairs,
+            measured,
+            noise: None,
+            schedule: 1.0,
+            members,
+            faulty,
+        };
         search = search.next(&draws, &found);
         assert!(search.is_plausible(10, 4), "{search:?}");
     }

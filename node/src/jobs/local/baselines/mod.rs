@@ -77,6 +77,7 @@ pub(crate) fn run(args: &LocalArgs, topology: &Topology, remote: &Remote) -> Res
         fixed: None,
         members: None,
         black_box: None,
+        training: None,
         run: args.algorithm.name().into(),
         round: plan.duration as u64,
         model: args.run.spec()?.to_string(),
