@@ -79,6 +79,16 @@ pub struct Guard {
 }
 
 impl Guard {
+    /// The guard before the first report. A successor knows the `base` loss of its predecessors.
+    pub fn with_base(base: Option<f32>) -> Guard {
+        Guard { base, ..Guard::default() }
+    }
+
+    /// The first known loss, of this run or of its predecessors.
+    pub fn base(&self) -> Option<f32> {
+        self.base
+    }
+
     /// After a certified height. `loss` is the median of its reports, or NaN. `step` is the shortest learning rate that the
     /// reported model may owe its last updates to, and `least_step` the lowest limit that a small rise may set.
     pub fn next(mut self, height: u64, loss: f32, step: f64, least_step: f64) -> Guard {
@@ -214,6 +224,15 @@ mod tests {
             [3, 4, 5, 6].map(|height| guard.undoing(height).is_some()),
             [false, true, true, false]
         );
+    }
+
+    #[test]
+    fn a_successor_tolerates_the_rise_that_its_predecessor_would_have() {
+        let rollbacks = |base| {
+            let guard = Guard::with_base(base).next(1, 0.12, 1.0, 0.5);
+            guard.next(2, 0.23, 1.0, 0.5).rollbacks()
+        };
+        assert_eq!([rollbacks(Some(2.7)), rollbacks(None)], [0, 1]);
     }
 
     #[test]

@@ -9,13 +9,17 @@ use serde::{Deserialize, Serialize};
 use super::manifest::{Manifest, MethodKind};
 
 /// The training that a run's base model has had.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Earlier {
     /// Its rounds, or its steps with the sparse method.
     pub rounds: u64,
     /// The [`Manifest::step_24`] with which it began.
     pub step_24: u32,
+    /// The loss with which it began. The [guard](super::guard) tolerates a rise by a part of what
+    /// was gained since, and the loss does rise when the final decay is undone.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub loss: Option<f32>,
 }
 
 /// The training that a model has had in a run and in its predecessors.
@@ -83,7 +87,7 @@ mod tests {
         let past = Past {
             method: first.method,
             has_local_steps: false,
-            earlier: Earlier { rounds: earlier_rounds, step_24: first.step_24 },
+            earlier: Earlier { rounds: earlier_rounds, step_24: first.step_24, loss: None },
             learning_rate: 2.0,
             walk: None,
         };

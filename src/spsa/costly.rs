@@ -318,7 +318,7 @@ mod tests {
         let past = Past {
             method: whole.method,
             has_local_steps: false,
-            earlier: Earlier { rounds: closed, step_24: whole.step_24 },
+            earlier: Earlier { rounds: closed, step_24: whole.step_24, loss: None },
             learning_rate: rate,
             walk: Some(walk(&whole, rate, directions, closed, rounds)),
         };

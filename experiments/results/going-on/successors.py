@@ -49,10 +49,12 @@ def task_of(name: str, args: argparse.Namespace, seed: int) -> Task:
     """Writes the files of a task into the working folder."""
     spsa = ["--method=spsa", "--members=4"]
     if name == "digits":
+        return Task(spsa)
+    if name == "few-probes":
         return Task([*spsa, "--probes=192"])
     if name == "graph":
         Path("five.dot").write_text("graph { a -- b -- c -- d -- e -- a; a -- c }\n")
-        return Task(["--method=spsa", "--topology=five.dot", "--probes=192"], names=list("abcde"))
+        return Task(["--method=spsa", "--topology=five.dot"], names=list("abcde"))
     if name == "head":
         rows = args.data / "sst2"
         return Task([*spsa, f"--weights={args.encoder}", f"--data={rows / 'dev.tsv.gz'}", f"--test={rows / 'test.tsv.gz'}"])
@@ -105,7 +107,7 @@ def measure(args: argparse.Namespace, task: Task, seed: int, lengths: list[int])
 
 
 def main() -> None:
-    names = ["digits", "graph", "costly", "head", "black-box"]
+    names = ["digits", "few-probes", "graph", "costly", "head", "black-box"]
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("program", help="the whole path of rumormill")
     parser.add_argument("data", type=Path, help="the whole path of a folder with the folders mnist and sst2")

@@ -138,7 +138,7 @@ const RUN_COMMENTS: &[(&str, &str)] = &[
     ("continues", "The run that this one continues. Zeros: the base model comes from a file."),
     (
         "earlier",
-        "The rounds that the base model has had, and their first step_24. The learning rate goes on from there.",
+        "The rounds that the base model has had, and their first step_24 and loss. The learning rate goes on from there.",
     ),
     ("earlier_members", "The members of that run. They need no ticket."),
     (

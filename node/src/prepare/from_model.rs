@@ -19,6 +19,7 @@ impl RunDescription {
             // Other rows have something new to teach, so the run must not begin late in its decay.
             let length = run.sparse.as_ref().map_or(run.rounds, |sparse| sparse.steps);
             past.earlier.rounds = past.earlier.rounds.min(length);
+            past.earlier.loss = None;
         }
         if run.sparse.is_some() || !run.subspace.step_auto {
             past.learning_rate = run.first_learning_rate();

@@ -32,7 +32,8 @@ impl RunState {
         let guard = manifest.guard.then(|| {
             let heights = height.saturating_sub(2)..height + 2;
             let rates = heights.map(|height| self.learning_rate(manifest, height));
-            let before = self.guard().cloned().unwrap_or_default();
+            let first = || Guard::with_base(manifest.earlier.and_then(|earlier| earlier.loss));
+            let before = self.guard().cloned().unwrap_or_else(first);
             // The last verdict of scripts must outlast a pause.
             if manifest.has_scripts() && report.loss.is_nan() {
                 return before;

@@ -2,6 +2,7 @@
 
 use super::RunState;
 use crate::protocol::agreed::MethodOutcome;
+use crate::run::guard::Guard;
 use crate::run::manifest::Manifest;
 use crate::run::successor::{Earlier, Past};
 use crate::spsa::costly;
@@ -31,6 +32,7 @@ impl RunState {
             earlier: Earlier {
                 rounds: manifest.earlier_rounds() + rounds,
                 step_24: manifest.original_step_24(),
+                loss: self.guard().and_then(Guard::base),
             },
             learning_rate,
             walk,

@@ -75,6 +75,11 @@ impl Manifest {
             ("earlier.step_24", self.original_step_24().into(), 1, (1 << 32) - 1),
             ("decay_from_permille", self.decay_from_permille.into(), 0, 1000),
         ])?;
+        require!(
+            self.earlier.and_then(|earlier| earlier.loss).is_none_or(f32::is_finite),
+            "earlier.loss",
+            "must be a finite number"
+        );
         self.check_subspace()?;
         self.check_spsa()?;
         self.check_black_box()?;

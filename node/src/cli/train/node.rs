@@ -13,6 +13,7 @@ use crate::description::RunDescription;
 use crate::jobs::node::{Node, newest_of_scripts};
 use crate::jobs::train_on::TrainOn;
 use crate::launch::options::Options;
+use crate::launch::save::has_ended;
 use crate::member::plan::Launch;
 use crate::script::process::PARENT;
 use crate::storage::run_key;
@@ -79,6 +80,10 @@ pub(crate) fn run(args: &NodeArgs) -> Result<u8> {
         TrainOn { run_path: run, data_dir, settings, members: None, code: None }.begin()?;
     }
     let mut plan = newest_of_scripts(plan(run, data_dir)?, options)?;
+    if has_ended(&plan.directory) && !plan.file.run.has_scripts() && !options.stay {
+        // Another node in this folder may need the run's key for --train-on.
+        plan.run_path = None;
+    }
     inputs.put_into(&mut plan.file.node.inputs);
     // A script that has started this program cannot be started again.
     let follows = inputs.script != [PARENT];
