@@ -118,6 +118,36 @@ fn a_graph_trains_on_with_its_hosts_whether_they_wait_or_have_ended() {
     }
 }
 
+/// The creator corrects the length before b has seen the first successor, and later repeats its
+/// command while that run is unfinished.
+#[test]
+#[ignore = "longer: takes a few seconds"]
+fn a_member_follows_past_a_run_that_it_has_missed_and_a_repeated_command_resumes() {
+    let home = init("--members 2 --rounds 8");
+    let a = start(&home, "a", "--stay");
+    let b = start(&home, "b", &format!("--run copy.toml --stay --peer {}", address(&a)));
+    for node in [&a, &b] {
+        node.wait_for(FINISHED);
+    }
+    stop(a);
+    stop(b);
+    let a = start(&home, "a", "--train-on --rounds 16");
+    address(&a);
+    stop(a);
+
+    let endless = "--train-on --rounds 1000000";
+    let a = start(&home, "a", endless);
+    let b = start(&home, "b", &format!("--run copy.toml --stay --peer {}", address(&a)));
+    b.wait_for("this node goes on in run");
+    wait_until("the new run has trained", || number(&ask(&home, "status", "a")["certified"]) > 0.0);
+    kill(a);
+    let a = start(&home, "a", endless);
+    a.wait_for("so it is resumed");
+    assert!(!home.path("a/continued/continued/continued").exists());
+    stop(a);
+    kill(b);
+}
+
 #[test]
 #[ignore = "longer: takes a few seconds"]
 fn share_trains_on_with_the_graph() {

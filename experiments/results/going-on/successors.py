@@ -10,9 +10,11 @@ import math
 import os
 import random
 import shutil
+import socket
 import subprocess
 import sys
 import tempfile
+import time
 from dataclasses import dataclass, field
 from pathlib import Path
 
@@ -72,6 +74,11 @@ def task_of(name: str, args: argparse.Namespace, seed: int) -> Task:
     return Task(["--members=4", "--minimize=game.csv", *game], game, length_flag="--evaluations", length=2880)
 
 
+def is_listening(port: int) -> bool:
+    with socket.socket() as probe:
+        return probe.connect_ex(("127.0.0.1", port)) == 0
+
+
 def train(args: argparse.Namespace, task: Task, folder: Path, export: str, creator: list[str]) -> float:
     """Runs all members to the end. Returns the accuracy, or the chance to win, in percent."""
     nodes = []
@@ -82,6 +89,9 @@ def train(args: argparse.Namespace, task: Task, folder: Path, export: str, creat
         command += [f"--as={task.names[index]}"] if task.names else []
         with open(folder / f"{index}.log", "a") as log:
             nodes.append(subprocess.Popen([*command, *task.node], stdout=subprocess.PIPE, stderr=log, text=True))
+        # Members that have ended would not wait for the creator's node.
+        while not index and nodes[0].poll() is None and not is_listening(args.port):
+            time.sleep(0.1)
     outputs = [node.communicate(timeout=args.timeout)[0] for node in nodes]
     assert all(node.returncode == 0 for node in nodes), (folder / "0.log").read_text()
     summaries = [json.loads(output.splitlines()[-1]) for output in outputs]

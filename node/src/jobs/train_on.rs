@@ -69,6 +69,10 @@ impl TrainOn<'_> {
         let replayed = Replayed::read(&directory, false)
             .context("--train-on needs the --data-dir of the run's node")?;
         let steps = steps_of(&replayed.file.run);
+        // The command that has made a successor is given again after a stop. A run of scripts may
+        // have no end, so there the same command means a further run.
+        let may_be_repeated =
+            last.tickets_of.is_some() && !last.has_scripts() && !replayed.protocol.is_finished();
         let predecessor = Arc::new(replayed.into_predecessor(&directory, keys.id(), steps)?);
         let old = &predecessor.file.run;
         let founders = founders(&predecessor, self.members)?;
@@ -81,8 +85,8 @@ impl TrainOn<'_> {
         let run = description.prepare(founders, 1, 1, GradientChoice::Auto)?;
         let next = Manifest { code: self.code.or(last.code), ..run.manifest }.signed_by(&keys);
         next.check()?;
-        if predecessor.height == 0 && has_same_terms(old, &next) {
-            say!("the last run has not trained yet, so it is resumed");
+        if (predecessor.height == 0 || may_be_repeated) && has_same_terms(old, &next) {
+            say!("the last run has these settings and is not finished, so it is resumed");
             return Ok(());
         }
         tell_changes(old, &next);

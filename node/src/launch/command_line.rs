@@ -136,6 +136,15 @@ pub(crate) fn how_to_train_on(run: &Manifest, is_creator: bool) -> Option<String
     if !words[..own].contains(&TRAIN_ON.into()) {
         words.insert(command + 1, TRAIN_ON.into());
     }
+    // The folder of --export must be new.
+    let is_export = |word: &String| word == "--export" || word.starts_with("--export=");
+    if let Some(place) = words.iter().take_while(|word| *word != "--").position(is_export) {
+        let flag = words.remove(place);
+        if flag == "--export" {
+            // The next word is its value.
+            words.remove(place);
+        }
+    }
     let line = crate::system::join(&words[1..])?;
     Some(format!("to train this model further with the same friends: rumormill {line}"))
 }

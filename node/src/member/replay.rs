@@ -14,7 +14,7 @@ use crate::member::directory::checkpoints_of;
 use crate::member::rows;
 use crate::prepare::prepared::{Prepared, cores};
 use crate::storage::checkpoint::{self, CheckpointDelta, CheckpointId, path_in};
-use crate::storage::file::newest;
+use crate::storage::file::{newest, oldest};
 use crate::storage::identity::Identity;
 use crate::storage::log::{self, Logged};
 use crate::storage::records::Records;
@@ -43,7 +43,12 @@ pub(crate) fn run_file(directory: &Path) -> Result<RunFile> {
 impl Replayed {
     /// Replays the log of a directory. Starts from the directory's checkpoint, and takes certified verdicts, unless `whole` is set.
     pub(crate) fn read(directory: &Path, whole: bool) -> Result<Replayed> {
-        let directory = &newest(directory);
+        let mut directory = newest(directory);
+        if oldest(&directory) != directory && !directory.join(log::LOG_NAME).exists() {
+            // The node has not started in that run, whose base is the model of the run before.
+            directory.pop();
+        }
+        let directory = &directory;
         let mut file = run_file(directory)?;
         let (run, frames) = (file.run.run_id(), file.run.basis());
         let (log, unfinished) = log::read(directory, run)?;

@@ -15,13 +15,19 @@ impl RunDescription {
         if !past.suits(&run) {
             return Ok(run);
         }
-        if data_hash != run.data_hash || run.has_own_rows() {
+        let has_other_rows = data_hash != run.data_hash || run.has_own_rows();
+        if has_other_rows {
             // Other rows have something new to teach, so the run must not begin late in its decay.
             let length = run.sparse.as_ref().map_or(run.rounds, |sparse| sparse.steps);
             past.earlier.rounds = past.earlier.rounds.min(length);
             past.earlier.loss = None;
         }
-        if run.sparse.is_some() || !run.subspace.step_auto {
+        let keeps_own_rate = match run.sparse {
+            // This method does not adapt its rate, and its default depends on the rows.
+            Some(_) => has_other_rows || self.step.size().is_some(),
+            None => !run.subspace.step_auto,
+        };
+        if keeps_own_rate {
             past.learning_rate = run.first_learning_rate();
             past.earlier.step_24 = run.step_24;
         }

@@ -50,6 +50,9 @@ const LAST_GRADIENTS: f64 = 4.0;
 /// A single timing that is shorter than this, in seconds, is too noisy for an announcement.
 const RETIMED_S: f64 = 0.1;
 
+/// The longest time limit. It is over thirty years.
+const SECONDS_MAX: f64 = 1e9;
+
 /// The probes that are timed, if each is a pass through a language model.
 const TIMED_PROBES: usize = 8;
 
@@ -117,6 +120,9 @@ impl RunDescription {
         )?;
         if self.seconds.is_some_and(|seconds| !(seconds > 0.0 && seconds.is_finite())) {
             bail!("--seconds must be positive");
+        }
+        if self.seconds.is_some_and(|seconds| seconds > SECONDS_MAX) {
+            bail!("--seconds must be at most {SECONDS_MAX}");
         }
         if let Some(size) = self.step.size().filter(|size| *size >= 256.0) {
             bail!("--step is {size}, must be below 256");

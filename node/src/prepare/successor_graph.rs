@@ -22,7 +22,8 @@ pub(super) fn graph(predecessor: &Predecessor) -> Result<Option<Graph>> {
     let mut new = old.clone();
     if !left_out.is_empty() {
         new = without(old, left_out, file.run.method == MethodKind::Spsa)?;
-    } else if predecessor.keeps_key() {
+    } else if predecessor.keeps_key() && (old.keys.is_empty() || predecessor.height == 0) {
+        // The old graph has each host's place. Otherwise, a host may have joined with a new key.
         return Ok(Some(new));
     }
     new.keys = places_of(members, old, &new);

@@ -34,8 +34,15 @@ impl Training {
     /// Reads it from a model's file, or from the folder of that file. `None` if the model has none.
     pub(crate) fn read(path: &Path) -> Result<Option<Training>> {
         let path = if path.is_dir() { path.join(MODEL) } else { path.to_owned() };
-        let text = weights::open(&path)?.about(KEY).map(str::to_owned);
-        let training = text.map(|text| serde_json::from_str(&text)).transpose();
-        training.with_context(|| format!("the entry {KEY} in {} is damaged", path.display()))
+        let file = weights::open(&path)?;
+        let Some(text) = file.about(KEY) else { return Ok(None) };
+        let training = serde_json::from_str(text).ok().filter(Training::is_plausible);
+        let damaged = || format!("the entry {KEY} in {} is damaged", path.display());
+        training.with_context(damaged).map(Some)
+    }
+
+    fn is_plausible(&self) -> bool {
+        let Past { learning_rate, walk, .. } = self.past;
+        learning_rate > 0.0 && learning_rate <= 256.0 && walk.is_none_or(|walk| walk > 0.0)
     }
 }

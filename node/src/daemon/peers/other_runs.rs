@@ -133,12 +133,16 @@ impl Peers {
             // Its script is in another training. Each member moves on with its own script.
             return self.dismiss(peer);
         }
-        if ours.succeeds(theirs, u64::MAX, Scheme::Ed25519).is_some() {
+        if ours.succeeds(theirs, u64::MAX, Scheme::Ed25519).is_some() || is_later(ours, theirs) {
             // The peer is a member of the run that this one continues. It may fetch the base model.
             self.refused.entry(peer).or_insert_with(|| Instant::now() + LONG_FAREWELL);
             return;
         }
-        let succession = theirs.succeeds(ours, certified, Scheme::Ed25519);
+        let mut succession = theirs.succeeds(ours, certified, Scheme::Ed25519);
+        if succession.is_none() && protocol.is_finished() && is_later(theirs, ours) {
+            // This node has missed a run between the two.
+            succession = Some(Succession::Follow);
+        }
         let is_left_out = match (&ours.graph, &theirs.graph) {
             (Some(old), Some(new)) => !new.keeps(old, &protocol.id()),
             _ => false,
@@ -225,4 +229,9 @@ fn tell(network: &Network, node: &NodeId, text: &str) {
     } else {
         info!("{text}");
     }
+}
+
+/// Whether the creator of the `earlier` run has trained on in `run`, perhaps after other runs.
+fn is_later(run: &Manifest, earlier: &Manifest) -> bool {
+    run.is_next_of(earlier) && run.earlier_rounds() > earlier.earlier_rounds()
 }
