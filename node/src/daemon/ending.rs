@@ -25,8 +25,9 @@ const CLOSE_WAIT: Duration = Duration::from_secs(3);
 const LINK_WAIT: Duration = Duration::from_secs(3);
 
 /// The shortest and the longest time for which a node of a finished run looks for a successor.
-/// The first is for mDNS, and the second for addresses at which nothing answers. Both are guesses.
-const LOOK_MIN: Duration = Duration::from_secs(2);
+/// The first is for mDNS and for a dial that has to be repeated, and the second for addresses at
+/// which nothing answers. Both are guesses.
+const LOOK_MIN: Duration = Duration::from_secs(5);
 const LOOK_MAX: Duration = Duration::from_secs(20);
 
 impl Daemon {

@@ -16,6 +16,7 @@ use crate::launch::options::Options;
 use crate::launch::save::has_ended;
 use crate::member::plan::Launch;
 use crate::script::process::PARENT;
+use crate::storage::log::LOG_NAME;
 use crate::storage::run_key;
 
 /// Start a node. It finds other nodes, trains with them, and ends when the run is certified. Flags replace
@@ -80,7 +81,8 @@ pub(crate) fn run(args: &NodeArgs) -> Result<u8> {
         TrainOn { run_path: run, data_dir, settings, members: None, code: None }.begin()?;
     }
     let mut plan = newest_of_scripts(plan(run, data_dir)?, options)?;
-    if has_ended(&plan.directory) && !plan.file.run.has_scripts() && !options.stay {
+    let is_over = has_ended(&plan.directory) && plan.directory.join(LOG_NAME).exists();
+    if is_over && !plan.file.run.has_scripts() && !options.stay {
         // Another node in this folder may need the run's key for --train-on.
         plan.run_path = None;
     }
