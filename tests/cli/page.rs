@@ -7,7 +7,7 @@ use std::process::Command;
 
 use serde_json::Value;
 
-use crate::compatibility::released::offered;
+use crate::compatibility::interface::offered;
 use crate::network::daemon::{init, node};
 use crate::support::{
     Home, PATIENCE, Running, folder, number, run_command, text, usually, wait_until,

@@ -3,6 +3,7 @@
 pub(crate) mod decoders;
 pub(crate) mod formats;
 pub(crate) mod golden;
+pub(crate) mod interface;
 #[expect(dead_code, reason = "it only has to compile")]
 #[path = "../fixtures/released/0.8.0/library.rs"]
 mod library;

@@ -66,7 +66,7 @@
 //! `--topology` with a ring of `n1` to `n4` instead of `--members`. `loss` is a run of the library
 //! with own and held-out rows.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::fs::Permissions;
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
@@ -76,40 +76,12 @@ use rumormill_node::config::run_file::RunFile;
 use serde_json::Value;
 
 use crate::network::daemon::{address, agree_after, certified};
-use crate::support::{Home, Running, number, run, shared, text, usually};
+use crate::support::{Home, Running, number, shared, usually};
 
 const FLAGS: &str = "--json --no-mdns --no-page --timeout 110 --listen 127.0.0.1:0";
 
-/// What each release offered: flags by command, routes, metrics, Python functions, and the keys of `local --json` and of `run.toml`.
-/// From 0.4.0 on, they have only what is new.
-fn interfaces() -> [Value; 12] {
-    let read = |version: &str| std::fs::read(fixture(version).join("interface.json")).unwrap();
-    [
-        "36c5655", "0.2.0", "0.3.0", "0.4.0", "4d73954", "0.5.0", "dae79ac", "0.6.0", "037d562",
-        "0.7.0", "25a68e1", "0.8.0",
-    ]
-    .map(|version| serde_json::from_slice(&read(version)).unwrap())
-}
-
 fn fixture(path: &str) -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("../tests/fixtures/released").join(path)
-}
-
-/// The names in a list of an interface, or the keys of a table.
-fn names(list: &Value) -> impl Iterator<Item = &str> {
-    let keys = list.as_object().into_iter().flat_map(|object| object.keys().map(String::as_str));
-    keys.chain(list.as_array().into_iter().flatten().map(|name| name.as_str().unwrap()))
-}
-
-/// The names of one kind that any release offered.
-pub(crate) fn offered(kind: &str) -> BTreeSet<String> {
-    let all: BTreeSet<String> = interfaces()
-        .iter()
-        .flat_map(|interface| names(&interface[kind]))
-        .map(str::to_owned)
-        .collect();
-    assert!(!all.is_empty(), "no release has {kind}");
-    all
 }
 
 /// A copy of a fixture, with keys that only their owner can read.
@@ -419,85 +391,4 @@ fn an_old_black_box_finishes_its_run() {
 fn an_old_regression_keeps_its_base_model() {
     let line = "node --json --no-mdns --no-page --listen 127.0.0.1:0 --data-dir a";
     assert_eq!(released("0.2.0/regression").run(line, 0).json()["round"], 8);
-}
-
-#[test]
-#[ignore = "longer: takes a few seconds"]
-fn every_released_flag_is_there() {
-    // Not every list has flags.
-    for (command, flags) in interfaces().iter().filter_map(|all| all["flags"].as_object()).flatten()
-    {
-        let words = command.split(' ').filter(|word| *word != "rumormill");
-        let help = run(&words.chain(["--help"]).collect::<Vec<_>>());
-        assert_eq!(help.code, 0, "{command}: {help:?}");
-        let offered: Vec<&str> =
-            help.stdout.split(|letter: char| letter != '-' && !letter.is_alphanumeric()).collect();
-        for flag in names(flags) {
-            assert!(offered.contains(&flag), "{command} {flag}");
-        }
-    }
-}
-
-#[test]
-fn every_released_key_is_there() {
-    let folder = released("36c5655");
-    let data = folder.path("rows.csv");
-    let args = ["--nodes", "2", "--model", "softmax", "--rounds", "20", "--no-page", "--json"];
-    let ended = run(&[&["local", "--data", text(&data)], &args[..]].concat());
-    let object = ended.json();
-    for path in offered("local --json") {
-        let mut value = &object;
-        for key in path.split('.') {
-            value = if key == "[]" {
-                &value[0]
-            } else {
-                value.get(key).unwrap_or_else(|| panic!("{path}: {object}"))
-            };
-        }
-    }
-}
-
-#[test]
-fn every_released_python_function_is_there() {
-    let package = include_str!("../../node/python/src/rumormill/__init__.py");
-    let interfaces = interfaces();
-    let all = interfaces.iter().filter_map(|interface| interface["python"].as_object()).flatten();
-    for (name, parameters) in all {
-        if name == "Member" {
-            let class = include_str!("../../node/python/src/rumormill/_member.py");
-            let has = |name| {
-                [format!("def {name}("), format!("self.{name}")].map(|text| class.contains(&text))
-            };
-            names(parameters).for_each(|name| assert!(has(name).contains(&true), "Member.{name}"));
-            continue;
-        }
-        let definition = package.split_once(&format!("\ndef {name}(")).unwrap().1;
-        let signature = definition.split_once(") ->").unwrap().0;
-        for parameter in names(parameters) {
-            assert!(signature.contains(&format!("{parameter}: ")), "{name}: {parameter}");
-        }
-    }
-}
-
-/// A key that is unknown is refused as such. One that is known is refused for its value, which fits no setting.
-#[test]
-#[ignore = "longer: takes a few seconds"]
-fn every_released_key_of_the_run_file_is_known() {
-    let home = Home::new();
-    home.run("init --members 1 --data clean.csv", 0);
-    let valid = std::fs::read_to_string(home.path("run.toml")).unwrap();
-    let is_known = |key: &str| {
-        ["[run]", "[node]"].iter().any(|table| {
-            let others = valid.lines().filter(|line| !line.starts_with(&format!("{key} =")));
-            let text = others.collect::<Vec<_>>().join("\n");
-            let text =
-                text.replace(&format!("\n{table}\n"), &format!("\n{table}\n{key} = [[1]]\n"));
-            std::fs::write(home.path("changed.toml"), text).unwrap();
-            !home.run("node --run changed.toml --data-dir a", 1).stderr.contains("unknown")
-        })
-    };
-    assert!(!is_known("batsch"));
-    for key in offered("run.toml") {
-        assert!(is_known(&key), "{key}");
-    }
 }
