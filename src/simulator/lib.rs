@@ -21,6 +21,8 @@ pub mod evening;
 pub mod link;
 pub mod network;
 pub mod presence;
+#[cfg(test)]
+mod released;
 pub mod scripts;
 pub mod soak;
 pub mod trainer;

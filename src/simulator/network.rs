@@ -482,8 +482,6 @@ fn passes(assignment: &Assignment, manifest: &Manifest) -> u64 {
 #[cfg(test)]
 mod direct;
 #[cfg(test)]
-mod released;
-#[cfg(test)]
 mod result;
 #[cfg(test)]
 mod tests;
