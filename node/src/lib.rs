@@ -110,6 +110,7 @@ pub mod study;
 mod system;
 #[cfg(feature = "cli")]
 mod terminal;
+mod upgrade;
 #[cfg(feature = "cli")]
 #[doc(hidden)]
 pub mod verdict;

@@ -232,6 +232,7 @@ impl Protocol {
                 | Response::Addresses(_)
                 | Response::Refused(_)
                 | Response::Present(_)
+                | Response::Upgrade(_)
                 | Response::Mismatch(_)
                 | Response::Gathering { .. },
             )

@@ -18,6 +18,7 @@ use crate::consensus::tally::VoteRequest;
 use crate::consensus::ticket::{Pass, Revocation};
 use crate::run::manifest::Manifest;
 use crate::run::name::SignedName;
+use crate::run::upgrade::Statement;
 
 /// A frame of the exchange protocol.
 #[derive(Clone, Debug, PartialEq, Encode, Decode)]
@@ -48,8 +49,7 @@ pub enum Frame {
         /// The sender's lowest open height. `None` if it has lost such a link, and needs gossip.
         height: Option<u64>,
     },
-    /// The sender has finished the run, and can send its final model. Only runs of SPSA from protocol
-    /// 25 on have these.
+    /// The sender has finished the run, and can send its final model. Only runs of SPSA have these.
     Result {
         /// That model, with the signatures that the sender has.
         result: SignedResult,
@@ -215,7 +215,7 @@ pub enum Request {
         offset: u64,
     },
     /// This node is at work, as the process with this random number. Neighbors answer with [`Response::Twin`] if another
-    /// process with the same identity is, too. Runs of version 15 have no such requests.
+    /// process with the same identity is, too.
     Here {
         /// The process.
         process: u64,
@@ -229,7 +229,7 @@ pub enum Request {
     Summary(String),
     /// This node cannot join. The receiver tells its user.
     Unfit(Misfit),
-    /// The receiver is to keep these names, and to pass them on. Runs of released protocols have no such requests.
+    /// The receiver is to keep these names, and to pass them on.
     Names(Vec<SignedName>),
     /// A piece of the list of files that [`Manifest::code`] names. The answer is a [`Response::Checkpoint`].
     Listing {
@@ -248,6 +248,9 @@ pub enum Request {
     /// This node has finished the run, and has met the members at these places of the roster at its
     /// end. The answer is a [`Response::Present`].
     Finished(Vec<u16>),
+    /// What the voters of a run of an earlier release have said about its successor. The answer is
+    /// a [`Response::Upgrade`].
+    Upgrade,
 }
 
 /// Why a node does not fit a run. Only its own user learns the details, because they may show its rows.
@@ -300,7 +303,7 @@ pub enum Part {
     /// The training data, if the neighbor shares them. Instead of a height, the request has 0, or the key of a copy that the
     /// neighbor has fetched.
     Data,
-    /// The hashes of the model's pieces, with which they can come from other neighbors. Only for runs of version 20.
+    /// The hashes of the model's pieces, with which they can come from other neighbors.
     Pieces,
     /// The same hashes for the shared data. The key of their copies follows from these.
     DataPieces,
@@ -349,6 +352,8 @@ pub enum Response {
     Present(Vec<u16>),
     /// The asking founder's summary is refused, because of this [mismatch](crate::data::mismatch).
     Mismatch(String),
+    /// The statements of an [upgrade](crate::run::upgrade). A node of the successor has only the votes.
+    Upgrade(Vec<Statement>),
 }
 
 impl Frame {

@@ -4,6 +4,8 @@
 //! (`rumormill continue`). It has its own identity and voters, and its manifest names the old run. If the old run's key
 //! has signed that manifest, members of the old run follow by themselves. A member does not follow if it has certified more
 //! heights than the new run includes.
+//!
+//! The successor of an [upgrade](super::upgrade) needs no key: the old run's voters sign it.
 
 use bincode::{Decode, Encode};
 use hex::FromHex;
@@ -11,7 +13,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::base::id::{NodeId, RunId};
 use crate::base::keys::{Keys, Scheme, Signature};
-use crate::run::manifest::Manifest;
+use crate::run::manifest::{Manifest, PROTOCOL_VERSION};
 
 /// The run from which a new run continues, and the height.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, Encode, Decode)]
@@ -47,6 +49,17 @@ impl Continuation {
 }
 
 impl Manifest {
+    /// Whether an earlier release has made this run. It is read, and only its successor trains.
+    pub fn is_of_earlier_release(&self) -> bool {
+        self.version < PROTOCOL_VERSION
+    }
+
+    /// Whether this is the successor on which the voters of such a run have [agreed](super::upgrade).
+    /// It keeps the tickets, although their key has not signed it.
+    pub fn is_upgrade(&self) -> bool {
+        self.tickets_of.is_some() && self.continues.is_some_and(|from| from.signature.is_none())
+    }
+
     /// This manifest with the signature of the key of the run that it continues. Any later change
     /// voids the signature, so a former member cannot pass it on with settings of its own.
     pub fn signed_by(mut self, old_key: &Keys) -> Manifest {

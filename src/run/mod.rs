@@ -12,3 +12,4 @@ pub mod ruleset;
 pub mod script_loss;
 pub mod stopping;
 pub mod successor;
+pub mod upgrade;

@@ -72,6 +72,8 @@ pub enum Step {
     Fetching,
     /// The creator waits for its founders, and has made no run yet.
     Founding,
+    /// The run is of an earlier release, and its voters have not agreed on its successor yet.
+    Upgrading,
     /// The user is asked whether to run the project.
     Asking,
     /// The project's packages are being installed.

@@ -153,6 +153,7 @@ impl Supervisor {
                 until: Limit::Silence(deadlines.making),
                 then: Then::End,
             },
+            State::Preparing(Step::Upgrading) => Wait::endless(Awaited::Voters),
             State::Preparing(Step::Asking) | State::Reporting => Wait::endless(Awaited::User),
             State::Preparing(Step::Installing) => {
                 after(Awaited::Packages, deadlines.packages, Then::End)

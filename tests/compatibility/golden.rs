@@ -19,6 +19,7 @@ use rumormill::consensus::header::Header;
 use rumormill::consensus::ledger::{
     Context, Evidence, Ledger, Segment, SegmentDelta, SegmentLimits,
 };
+use rumormill::consensus::result::SignedResult;
 use rumormill::consensus::simplex::{Ballot, Question, VoteKind, VoteSignature};
 use rumormill::consensus::tally::{Tally, VoteRequest};
 use rumormill::consensus::ticket::{Guest, Terms};
@@ -27,7 +28,7 @@ use rumormill::protocol::message::{
     Ballots, Exchange, Frame, Have, Part, Request, Response, Stage, Start, Sums,
 };
 use rumormill::protocol::{Config, Entry, Event, Input, Offence, Output, Protocol};
-use rumormill::run::manifest::{Founders, Manifest, OLDEST_VERSION, Subspace};
+use rumormill::run::manifest::{Founders, Manifest, Subspace};
 use rumormill::spsa::lb8;
 use rumormill::subspace::job::Assignment;
 use rumormill::subspace::projected_gradient::Gradient;
@@ -38,10 +39,9 @@ fn hex(bytes: &[u8]) -> String {
     bytes.iter().map(|byte| format!("{byte:02x}")).collect()
 }
 
-/// A run with two founders and short rounds, as released programs make it.
+/// A run with two founders and short rounds.
 fn manifest() -> Manifest {
     Manifest {
-        version: OLDEST_VERSION,
         rounds: 16,
         rounds_per_height: 4,
         founders: Founders::Members(vec![Keys::simulated(0).id(), Keys::simulated(1).id()]),
@@ -145,16 +145,20 @@ fn an_exchange_is_its_fields_in_order() {
 }
 
 #[test]
-fn hello_carries_the_manifest_and_its_hash_is_the_run() {
-    let encoded = "0f0972756d6f726d696c6c01066d6c703a33320664696769747300000003616c6c1004080102fb0001fc0000400000fbbc0203000014fbb6030000027eb72c89948e39eb25b907a9d4bd2973e1a101b21ffaf214f2014c9bc94d4141f30eaf0c2431bd4bd20cfd163b239ca7978dc76681d97ca618203d6ea8544f2f01000000000000000000000000000000000000000000000000000000000000000000fb100efc80510100000000";
-    assert_eq!(hex(&codec::encode(&manifest())), encoded);
+fn hello_carries_the_version_and_the_json_whose_hash_is_the_run() {
+    let json = serde_json::to_vec(&manifest()).unwrap();
+    assert_eq!(manifest().run_id().0, blake3::derive_key("rumormill v1 run", &json));
+    let hello = Frame::Hello { manifest: Box::new(manifest()), start: None, answer: true };
+    let len = (json.len() as u16).to_le_bytes();
+    assert_eq!(hello.encode(), [&[0, 26, 251][..], &len, &json, &[0, 1]].concat());
+}
+
+#[test]
+fn a_run_of_protocol_15_is_the_hash_of_its_binary_layout() {
     assert_eq!(
-        manifest().run_id().to_string(),
+        Manifest { version: 15, ..manifest() }.run_id().to_string(),
         "d41bc780e76f8660707415627faca6fb90d3ca76c7ed2fbff4d3b67579e5ba00"
     );
-    let hello = Frame::Hello { manifest: Box::new(manifest()), start: None, answer: true };
-    assert_eq!(hex(&hello.encode()), format!("00{encoded}0001"));
-    assert_eq!(Frame::decode(&hello.encode()), Ok(hello));
 }
 
 #[test]
@@ -241,6 +245,13 @@ fn frames() -> Vec<Frame> {
     ]
 }
 
+/// A result that one voter has signed.
+fn result_frame() -> Frame {
+    let mut result = SignedResult { certified: 300, model: [9; 32], signatures: Vec::new() };
+    result.signatures.push((2, Keys::simulated(0).sign(&result.signed_digest(&RUN))));
+    Frame::Result { result, handovers: Vec::new() }
+}
+
 /// A proposal, and a voter's ballot on it.
 fn proposal() -> (Proposal, Ballot) {
     let mut ledger = Ledger::new(2);
@@ -317,7 +328,7 @@ fn responses() -> Vec<Response> {
 
 #[test]
 fn what_is_encoded_is_decoded() {
-    for frame in frames() {
+    for frame in frames().into_iter().chain([result_frame()]) {
         assert_eq!(Frame::decode(&frame.encode()), Ok(frame));
     }
     let checkpoint = Request::Checkpoint { certified: 16, part: Part::Model, offset: 1 << 40 };
@@ -352,7 +363,7 @@ fn mutate(bytes: &mut Vec<u8>, rng: &mut KeyedRng) {
 #[test]
 fn decoders_take_any_bytes_without_panic() {
     let mut seeds: Vec<Vec<u8>> = frames().iter().map(Frame::encode).collect();
-    seeds.push(super::protocol_25::result_frame().encode());
+    seeds.push(result_frame().encode());
     seeds.extend(responses().iter().map(Response::encode));
     seeds.push(Request::History { from: 1 << 40 }.encode());
     for seed in 0..40_000 {
@@ -446,7 +457,7 @@ impl Pair {
                 | Output::TrainOn(..)
                 | Output::Pause(_)
                 | Output::Compare(_) => {
-                    unreachable!("released runs have no blobs")
+                    unreachable!("this run has no blobs")
                 }
                 Output::Pass { .. } => unreachable!("frames are bytes here"),
                 Output::Request { request, .. } => self.send(1 - node, Parcel::Request(request)),
@@ -542,6 +553,7 @@ impl Pair {
             | Request::Names(_)
             | Request::Stage(_)
             | Request::Revoked(_)
+            | Request::Upgrade
             | Request::Finished(_)
             | Request::Listing { .. }
             | Request::Project { .. }

@@ -21,6 +21,11 @@ pub enum DaemonError {
     /// The node cannot be restored from its log.
     #[error(transparent)]
     Log(#[from] ResumeError),
+    /// The run is an unfinished one of an earlier release.
+    #[error(
+        "this run is of an earlier release, so only its successor can train; `rumormill node` goes on there"
+    )]
+    EarlierRelease,
     /// The training rows cannot be cut into private shards.
     #[error("cannot cut the training rows into shards: {0}")]
     Shards(String),

@@ -199,6 +199,7 @@ impl Daemon {
             Ok(Request::Here { process }) => {
                 self.presence.meet_process(&self.protocol, &mut self.network, node, process)
             }
+            Ok(Request::Upgrade) => return self.sync.read_upgrade(&mut self.disk, peer, token),
             Ok(Request::History { from }) => {
                 return self.sync.read_history(&mut self.disk, from, peer, token);
             }

@@ -76,6 +76,9 @@ impl Daemon {
         );
         let compute = compute.with_baseline(training.baseline);
         let protocol = restore(&manifest, &keys, &config, &mut storage, &compute.trainer)?;
+        if manifest.is_of_earlier_release() && !protocol.is_finished() {
+            return Err(DaemonError::EarlierRelease);
+        }
 
         let [process, ..] = config.clock_seed.as_chunks().0 else { unreachable!("32 bytes") };
         let process = u64::from_le_bytes(*process);

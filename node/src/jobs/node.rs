@@ -63,10 +63,13 @@ impl Node {
 }
 
 impl Command for Node {
-    fn prepare(&mut self, _: &Remote) -> Result<Preparation> {
-        let plan = &self.member.plan;
-        let ended = after_end(plan, &self.script.words, self.stays);
-        Ok(ended.unwrap_or_else(|| with_script(plan, self.script.clone())))
+    fn prepare(&mut self, remote: &Remote) -> Result<Preparation> {
+        let ended = after_end(&self.member.plan, &self.script.words, self.stays);
+        if let Some(done @ Preparation::Done(_)) = ended {
+            return Ok(done);
+        }
+        self.member.upgrade(remote)?;
+        Ok(ended.unwrap_or_else(|| with_script(&self.member.plan, self.script.clone())))
     }
 
     fn find_run(

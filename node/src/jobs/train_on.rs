@@ -7,7 +7,7 @@ use std::path::Path;
 use std::sync::Arc;
 
 use anyhow::{Context, Result, ensure};
-use rumormill::run::manifest::{Founders, Manifest};
+use rumormill::run::manifest::{Admission, Founders, Manifest};
 
 use crate::config::gradient::GradientChoice;
 use crate::config::run_file::RunFile;
@@ -40,12 +40,9 @@ impl TrainOn<'_> {
     /// Saves the next run in the creator's data directory.
     pub(crate) fn begin(self) -> Result<()> {
         let first = RunFile::read(self.run_path).context("--train-on")?;
-        let Launch { file: RunFile { run: last, .. }, mut directory, .. } =
-            Launch::new(first, None, self.data_dir)?;
-        ensure!(
-            last.ruleset().next_runs,
-            "--train-on: this run is of rumormill 0.3 or older; `rumormill continue` goes on from its model"
-        );
+        let plan = Launch::new(first, None, self.data_dir)?;
+        let made = plan.run_as_made()?;
+        let Launch { file: RunFile { run: last, .. }, mut directory, .. } = plan;
         let key_path = run_key::path_of(self.run_path);
         let keys = run_key::find(self.run_path, &last)?.with_context(|| {
             format!(
@@ -55,6 +52,11 @@ impl TrainOn<'_> {
             )
         })?;
         if oldest(&directory) != directory && !directory.join(LOG_NAME).exists() {
+            if last.is_upgrade() {
+                // The other members may train there, so it must not be replaced.
+                say!("the last run has not started since its upgrade, so it is resumed");
+                return Ok(());
+            }
             // That run's script has failed before its node started.
             drop(DirectoryLock::acquire(&directory)?);
             std::fs::remove_dir_all(&directory).with_context(|| directory.display().to_string())?;
@@ -68,31 +70,36 @@ impl TrainOn<'_> {
         );
         let replayed = Replayed::read(&directory, false)
             .context("--train-on needs the --data-dir of the run's node")?;
-        let steps = steps_of(&replayed.file.run);
+        // An upgrade has changed nothing that the creator has asked for.
+        let asked = if last.is_upgrade() { made.clone() } else { replayed.file.run.clone() };
+        let steps = steps_of(&asked);
         // The command that has made a successor is given again after a stop. A run of scripts may
         // have no end, so there the same command means a further run.
         let may_be_repeated =
-            last.tickets_of.is_some() && !last.has_scripts() && !replayed.protocol.is_finished();
+            made.tickets_of.is_some() && !last.has_scripts() && !replayed.protocol.is_finished();
         let predecessor = Arc::new(replayed.into_predecessor(&directory, keys.id(), steps)?);
         let old = &predecessor.file.run;
         let founders = founders(&predecessor, self.members)?;
-        let founders = founders.unwrap_or_else(|| same_founders(&predecessor));
+        let founders = founders.unwrap_or_else(|| same_founders(&asked, &predecessor));
+        // A run that was open stays so only if its user has chosen that.
+        let kept_admission = Some(last.admission).filter(|kept| *kept != Admission::Open);
         let description = RunDescription {
             predecessor: Some(Arc::clone(&predecessor)),
-            admission: self.settings.admission.or(Some(last.admission)),
+            admission: self.settings.admission.or(kept_admission),
             ..self.settings
         };
         let run = description.prepare(founders, 1, 1, GradientChoice::Auto)?;
         let next = Manifest { code: self.code.or(last.code), ..run.manifest }.signed_by(&keys);
         next.check()?;
-        if (predecessor.height == 0 || may_be_repeated) && has_same_terms(old, &next) {
+        let is_untrained = predecessor.height == 0 && !old.is_upgrade();
+        let asked = Manifest { admission: old.admission, ..asked };
+        if (is_untrained || may_be_repeated) && has_same_terms(&asked, &next) {
             say!("the last run has these settings and is not finished, so it is resumed");
             return Ok(());
         }
         tell_changes(old, &next);
-        follow(&directory, predecessor.file.node.clone(), &next, |path| {
-            write_base(path, &next, &run.task.base).map(drop)
-        })?;
+        let file = RunFile::new(next.clone(), predecessor.file.node.clone());
+        follow(&directory, file, |path| write_base(path, &next, &run.task.base).map(drop))?;
         say!(
             "a new run goes on from the last model. Friends who wait follow it; others run the same command as before"
         );
@@ -108,9 +115,9 @@ fn steps_of(run: &Manifest) -> u64 {
     }
 }
 
-/// The predecessor's founders, without those that were removed.
-fn same_founders(predecessor: &Predecessor) -> Founders {
-    let mut founders = predecessor.file.run.founders.clone();
+/// The founders that were `asked` for, without those that the predecessor has removed.
+fn same_founders(asked: &Manifest, predecessor: &Predecessor) -> Founders {
+    let mut founders = asked.founders.clone();
     if let Founders::Members(members) = &mut founders {
         members.retain(|id| predecessor.members.contains(id));
     }

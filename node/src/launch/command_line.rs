@@ -5,7 +5,6 @@
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result};
-use rumormill::run::manifest::Manifest;
 use serde::{Deserialize, Serialize};
 
 use crate::member::directory::home;
@@ -114,15 +113,12 @@ pub(crate) fn is_in_background() -> bool {
 }
 
 /// How the user of this command trains on, after the run's end.
-pub(crate) fn how_to_train_on(run: &Manifest, is_creator: bool) -> Option<String> {
+pub(crate) fn how_to_train_on(is_creator: bool) -> Option<String> {
     let mut words =
         Vec::from_iter(std::env::args_os().map(|word| word.to_string_lossy().into_owned()));
     let own = words.iter().position(|word| word == "--").unwrap_or(words.len());
     let is_command = |word: &String| ["share", "node", "join"].contains(&word.as_str());
     let command = words[..own].iter().position(is_command)?;
-    if !run.ruleset().next_runs {
-        return None;
-    }
     if !is_creator || words[command] == "join" {
         return Some(
             "if the run's creator trains the model further, the same command joins again".into(),

@@ -15,3 +15,4 @@ mod progress;
 pub(crate) mod running;
 pub(crate) mod save;
 pub(crate) mod trainings;
+pub(crate) mod upgrade;

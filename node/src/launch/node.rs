@@ -8,6 +8,7 @@ use rumormill::base::id::NodeId;
 use rumormill::run::manifest::Admission;
 
 use super::last_lines::finish;
+use crate::config::run_file::RunFile;
 use crate::console::usage;
 use crate::daemon::report::api::Handle;
 use crate::daemon::setup::{Ending, Reporting};
@@ -19,7 +20,7 @@ use crate::launch::progress::watch;
 use crate::launch::running::{AbortOnDrop, run_nodes};
 use crate::launch::save::{Keeper, NodeFolder};
 use crate::member::builder::{NodeBuilder, OpenNode, keep_fixed};
-use crate::member::directory::home;
+use crate::member::directory::{ENDED_FILE, home};
 use crate::member::next_run::follow;
 use crate::member::plan::Launch;
 use crate::net::IdleNetwork;
@@ -123,7 +124,7 @@ async fn start(
     let named = if is_named { keeper.folder_of_node(&directory)? } else { None };
     folder.get_or_init(|| named);
     remote.note_directory(&directory);
-    let ended_file = directory.join(super::save::ENDED_FILE);
+    let ended_file = directory.join(ENDED_FILE);
     let _controls = open_controls(&directory, args, &handle);
     if !only_serves {
         let _ = std::fs::remove_file(&ended_file);
@@ -148,9 +149,8 @@ async fn start(
     }
     drop(outcome.network.take());
     if let Some(next) = &outcome.next {
-        follow(&directory, plan.file.node, &next.manifest, |path| {
-            write_atomically(path, &next.base)
-        })?;
+        let file = RunFile::new(next.manifest.clone(), plan.file.node);
+        follow(&directory, file, |path| write_atomically(path, &next.base))?;
         tracing::info!("this node goes on in run {}", next.manifest.run_id().short());
         return Ok(None);
     }
@@ -185,9 +185,7 @@ async fn start(
                 if plan.file.run.has_scripts() { ", without your script" } else { "" }
             );
         }
-        command_line::how_to_train_on(&plan.file.run, run_key.is_some())
-            .iter()
-            .for_each(|line| say!("{line}"));
+        command_line::how_to_train_on(run_key.is_some()).iter().for_each(|line| say!("{line}"));
     }
     Ok(Some(End { code, members, invited_members }))
 }

@@ -17,7 +17,7 @@ use crate::daemon::compute::{FinalModel, OnModel};
 use crate::daemon::report::measure::Measure;
 use crate::launch::export::describe;
 use crate::launch::export::{export_folder, provenance};
-use crate::member::directory::home;
+use crate::member::directory::{ENDED_FILE, home};
 use crate::prepare::language::folder_bytes;
 use crate::storage::file::write_atomically;
 use crate::storage::models::{ADAPTER, About, MODEL, RunFolder, kept};
@@ -48,9 +48,6 @@ pub(crate) type NodeFolder = Arc<OnceLock<Option<RunFolder>>>;
 
 /// The file of a data directory that has the name of the finished run's model.
 const NAME_FILE: &str = "model-name";
-
-/// The file of a data directory whose scripts have ended together. A new start of the node removes it.
-pub(super) const ENDED_FILE: &str = "ended";
 
 /// Whether the run of a data directory has ended.
 pub(crate) fn has_ended(directory: &Path) -> bool {

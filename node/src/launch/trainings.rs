@@ -14,7 +14,7 @@ use rumormill::base::keys::Keys;
 use rumormill::base::time::Time;
 use rumormill::protocol::message::{Part, Request, Response};
 use rumormill::run::continuation::Continuation;
-use rumormill::run::manifest::{Founders, Manifest, PROTOCOL_VERSION, early_s};
+use rumormill::run::manifest::{Founders, Manifest, early_s};
 use rumormill_supervisor::{Aftermath, DEADLINES, Found, duration};
 use tokio::runtime::Runtime;
 
@@ -22,6 +22,8 @@ use super::command_line::is_in_background;
 use super::node::{self, OnStarted};
 use super::options::Options;
 use super::save::has_ended;
+use super::upgrade::upgrade;
+use crate::config::run_file::RunFile;
 use crate::daemon::report::api::Handle;
 use crate::daemon::report::members;
 use crate::daemon::runtime;
@@ -115,6 +117,11 @@ impl Member {
         })
     }
 
+    /// Goes on in the successor, if the run is an unfinished one of an earlier release.
+    pub(crate) fn upgrade(&mut self, remote: &Remote) -> Result<()> {
+        upgrade(&mut self.plan, &self.options, remote)
+    }
+
     /// Makes the plan that of the session's training. If there is no run for it, the script trains alone.
     pub(crate) fn find_run(&mut self, session: &Session, founders_wait: Time) -> Result<Found> {
         let found = self.try_to_find_run(session, founders_wait);
@@ -162,10 +169,6 @@ impl Member {
             return Ok(Found::Run);
         }
         ensure!(session.training > run.earlier_trainings, run_is_ahead(run.earlier_trainings));
-        ensure!(
-            run.ruleset().runs_per_training,
-            "this run is of rumormill 0.4 or older, and has only one; a new run shares all"
-        );
         let keys = self.plan.run_path.as_ref().map(|path| run_key::find(path, run)).transpose()?;
         match keys.flatten() {
             Some(keys) => self.make_run(session, &keys, founders_wait).map(|()| Found::Run),
@@ -177,12 +180,8 @@ impl Member {
         let run = &self.plan.file.run;
         let (next, base) = next_manifest(run, session)?;
         let continues = Continuation::new(run.run_id(), 0);
-        let mut earlier_members =
+        let earlier_members =
             self.invited_members.take().unwrap_or_else(|| run.earlier_members.clone());
-        if next.version < PROTOCOL_VERSION {
-            // The manifests of earlier releases have no such list.
-            earlier_members.clear();
-        }
         let next = Manifest {
             continues: Some(continues),
             earlier_members,
@@ -232,7 +231,7 @@ impl Member {
         check_sizes(&next, &session.description)?;
         enter(&mut self.plan, &next, |path| match own_base(session, &next) {
             Some(base) => write_base(path, &next, &base).map(drop),
-            None => write_atomically(path, runtime.block_on(visit.download_base(&next))?),
+            None => write_atomically(path, runtime.block_on(visit.download_base())?),
         })?;
         runtime.block_on(visit.leave());
         self.plan.is_guest = true;
@@ -295,7 +294,7 @@ fn enter(
         (plan.file.run, plan.base, plan.is_new) = (next.clone(), None, true);
         return Ok(());
     }
-    follow(&old, settings.clone(), next, write_base)?;
+    follow(&old, RunFile::new(next.clone(), settings.clone()), write_base)?;
     let mut directory = old.join(NEXT);
     if plan.file.run.earlier_trainings > 0 && oldest(&old) != old {
         let spare = old.with_extension("next");

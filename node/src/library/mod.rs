@@ -3,10 +3,12 @@
 mod blocking;
 mod folder;
 mod node;
+mod opening;
 mod run;
 mod running;
 mod start;
 mod task;
+mod waiting;
 
 pub use node::{Node, Progress};
 pub use run::{Run, RunBuilder};

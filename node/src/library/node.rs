@@ -32,6 +32,8 @@ pub struct Node {
     pub(super) handle: Handle,
     /// Whether the run has held-out rows.
     pub(super) holds_out: bool,
+    /// The rounds that the run was made with.
+    pub(super) rounds: u64,
     /// What its tickets have, if it has created the run.
     pub(super) invitation: Option<Invitation>,
     /// It is set as soon as the caller may have it, and closed when the node has ended.
@@ -105,6 +107,17 @@ impl Node {
         let mut updates = self.handle.progress.clone();
         updates.mark_unchanged();
         updates.changed().await.ok()?;
+        let awaits_upgrade = updates.borrow().awaits_upgrade.clone();
+        if awaits_upgrade.is_some() {
+            return Some(Progress {
+                round: 0,
+                rounds: self.rounds,
+                members: 0,
+                loss: None,
+                held_out_loss: None,
+                waits_for: awaits_upgrade,
+            });
+        }
         let report = self.handle.status_report().await?;
         let view = report.view;
         let gathering = report.gathering.map(|(present, needed)| {

@@ -20,6 +20,7 @@ use crate::member::directory::{check_ticket, saved_ticket};
 use crate::member::plan::Launch;
 use crate::prepare::loss;
 use crate::prepare::prepared::cores;
+use crate::storage::file::newest;
 use crate::storage::identity::Identity;
 
 /// The most nodes that a run can wait for at its start.
@@ -73,6 +74,7 @@ impl Run {
     /// Opens the run of a [data directory](crate::NodeBuilder::data_dir), or returns `None` if it has none.
     ///
     /// Its node goes on where it has stopped, also after a crash. It needs no ticket, and uses this directory.
+    /// An unfinished run of an earlier release goes on in a successor, with the same members and tickets.
     ///
     /// # Errors
     /// [`Error::Storage`] if the files cannot be read, and [`Error::Invalid`] if they are those of
@@ -192,12 +194,18 @@ async fn fetch(ticket: TicketLine) -> anyhow::Result<Launch> {
         return Err(of_a_command().into());
     }
     check_ticket(destination.ticket.as_ref(), &manifest)?;
-    let base = visit.download_base(&manifest).await?;
+    // Only a member's data directory can go on from a run of an earlier release, and it has the model.
+    let mut base = None;
+    if !manifest.is_of_earlier_release() {
+        base = Some(visit.download_base().await?);
+    }
     visit.leave().await;
-    Ok(Launch { base: Some(base), ticket: destination.ticket, ..plan_of(*manifest) })
+    Ok(Launch { base, ticket: destination.ticket, ..plan_of(*manifest) })
 }
 
-fn read(directory: &Path) -> anyhow::Result<Option<Launch>> {
+/// The node in the newest run of a data directory.
+pub(super) fn read(directory: &Path) -> anyhow::Result<Option<Launch>> {
+    let directory = &newest(directory);
     let path = directory.join("run.toml");
     if !path.exists() {
         return Ok(None);

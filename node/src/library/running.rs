@@ -1,7 +1,9 @@
 //! The task of a node: it runs the daemon, and says what came of it.
 
+use std::path::PathBuf;
 use std::sync::Arc;
 
+use libp2p::PeerId;
 use rumormill::run::failure::Failure;
 use tokio::sync::{oneshot, watch};
 
@@ -26,24 +28,26 @@ const OTHER_HISTORY: &str = "other members have another history of this run, mos
 pub(super) struct Running {
     pub(super) daemon: Daemon,
     pub(super) handle: Handle,
+    pub(super) peer_id: PeerId,
+    /// The trainer sends the final model.
+    pub(super) model: oneshot::Receiver<Outcome>,
     pub(super) objective: Arc<LossObjective>,
     /// Whether the daemon goes on after the run's end. Then the caller gets the outcome before that.
     pub(super) stays: bool,
-    pub(super) outcome: watch::Sender<Option<Outcome>>,
     pub(super) holdings: Holdings,
 }
 
 /// What must outlast the daemon. The fields are dropped in this order.
 pub(super) struct Holdings {
     pub(super) _run_key: Option<RunKey>,
-    pub(super) _lock: DirectoryLock,
+    pub(super) _locks: Vec<(PathBuf, DirectoryLock)>,
     pub(super) _unnamed: Option<UnnamedFolder>,
 }
 
 impl Running {
-    /// Runs the daemon to its end. Its trainer sends the final `model`.
-    pub(super) async fn run(self, model: oneshot::Receiver<Outcome>) {
-        let Running { holdings, daemon, handle, objective, stays, outcome } = self;
+    /// Runs the daemon to its end.
+    pub(super) async fn run(self, outcome: watch::Sender<Option<Outcome>>) {
+        let Running { holdings, daemon, handle, model, objective, stays, .. } = self;
         let model = async {
             let model =
                 model.await.unwrap_or_else(|_| Err(Error::Aborted("its trainer has ended".into())));

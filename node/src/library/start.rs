@@ -4,30 +4,27 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use libp2p::Multiaddr;
-use rumormill::consensus::ticket::Terms;
-use tokio::sync::{Semaphore, oneshot, watch};
+use tokio::sync::{Semaphore, watch};
 
 use super::blocking::{blocking, typed};
 use super::folder::UnnamedFolder;
 use super::node::{Invitation, Node};
-use super::run::Run;
-use super::running::{Holdings, Running, outcome_of};
+use super::opening::Opening;
+use super::run::{Run, read};
 use super::task::Task;
+use super::waiting::Controls;
 use crate::config::address;
 use crate::config::node_settings::{ANY, Participation};
-use crate::daemon::compute::OnModel;
-use crate::daemon::setup::Reporting;
 use crate::error::Error;
 use crate::loss::{Cancellation, Loss, LossObjective};
-use crate::member::builder::{Embedding, NodeBuilder, OpenNode};
+use crate::member::builder::{Embedding, NodeBuilder};
+use crate::member::directory::keep_base;
 use crate::member::settings::Settings;
-use crate::member::tickets;
 use crate::net::{Reach, reach};
+use crate::prepare::loss;
 use crate::prepare::prepared::cores;
-use crate::storage::run_key::RunKey;
-
-/// The number of nodes that a ticket admits.
-const TICKET_USES: u16 = 128;
+use crate::storage::file::oldest;
+use crate::upgrade::{self, Begun, Waiting};
 
 impl Node {
     /// Begins the settings of a node that trains this run with this loss.
@@ -112,6 +109,9 @@ impl NodeBuilder {
 
     /// Compares the loss with that of the run, opens the port, and starts to train.
     ///
+    /// It never waits for other members. In a run of an earlier release, the node may first need
+    /// them to agree on a successor, and [`Progress::waits_for`](crate::Progress::waits_for) says so.
+    ///
     /// # Errors
     /// [`Error::OtherSize`], [`Error::OtherRows`] or [`Error::OtherLoss`] if the loss is not that of
     /// the run's creator. [`Error::Network`] and [`Error::Storage`] name a port or a file. It also
@@ -150,57 +150,87 @@ impl NodeBuilder {
         Vec::from_iter(parse(text).map_err(note))
     }
 
-    fn spawn(mut self, objective: Arc<LossObjective>) -> anyhow::Result<Node> {
-        let mut unnamed = None;
-        if self.plan.directory.as_os_str().is_empty() {
-            let is_creator = self.embedding.creation.is_some();
-            let (folder, lock) = UnnamedFolder::take(&self.plan.file.run.run_id(), is_creator)?;
-            self.plan.directory.clone_from(&unnamed.insert(folder).path);
-            self.embedding.lock = Some(lock);
-        }
-        let holds_out = self.plan.file.run.validation_rows > 0;
-        let directory = self.plan.directory.clone();
-        self.plan.run_path = Some(directory.join("run.toml"));
-        let run = self.plan.file.run.ticket_id();
-        let has_relay = !self.settings.part.relays.is_empty();
-        let stays = self.settings.stay;
-        let (model_sender, model) = oneshot::channel();
-        let on_model: OnModel = Box::new(move |model| drop(model_sender.send(outcome_of(&model))));
-
-        let loaded = self.load(Some(&objective))?;
-        let inviter = loaded.identity.peer_id();
-        let reporting = Reporting { on_model: Some(on_model), ..Reporting::default() };
-        let opened = loaded.open(None, reporting);
-        objective.works()?;
-        // The lock is named first, so that an error drops it last.
-        let OpenNode { lock, run_key, daemon, handle } = opened?;
-        let secret = |key: &RunKey| {
-            tickets::secret(&run, &key.keys, Terms::lasting(TICKET_USES), &directory)
-        };
-        let secret = run_key.as_ref().map(secret).transpose()?;
-        let invitation = secret.map(|secret| Invitation { run, inviter, secret, has_relay });
-
-        if let Some(folder) = &mut unnamed {
-            folder.progress = Some(handle.progress.clone());
-        }
+    fn spawn(self, objective: Arc<LossObjective>) -> anyhow::Result<Node> {
+        let mut opening = self.take_directory(objective)?;
+        let waiting = begin_upgrade(&mut opening)?;
+        let secret = opening.secret()?;
+        let NodeBuilder { plan, settings, .. } = &opening.builder;
+        let run = waiting.as_ref().map_or(&plan.file.run, |waiting| waiting.expected());
+        let holds_out = run.validation_rows > 0;
+        let rounds = run.rounds_total();
+        let run = run.ticket_id();
+        let has_relay = !settings.part.relays.is_empty();
         let (outcome_sender, outcome) = watch::channel(None);
-        let running = Running {
-            daemon,
-            handle: handle.clone(),
-            objective,
-            stays,
-            outcome: outcome_sender,
-            holdings: Holdings { _run_key: run_key, _lock: lock, _unnamed: unnamed },
+        let (inviter, handle, task) = match waiting {
+            Some(waiting) => {
+                let (controls, handle) = Controls::new();
+                let peer_id = waiting.peer_id();
+                (peer_id, handle, Task::spawn(controls.run(*waiting, opening, outcome_sender)))
+            }
+            None => {
+                let running = opening.open()?;
+                (running.peer_id, running.handle.clone(), Task::spawn(running.run(outcome_sender)))
+            }
         };
-        let weights_turn = Arc::new(Semaphore::new(1));
         Ok(Node {
             cancellation: None,
             handle,
             holds_out,
-            invitation,
+            rounds,
+            invitation: secret.map(|secret| Invitation { run, inviter, secret, has_relay }),
             outcome,
-            weights_turn,
-            _task: Task::spawn(running.run(model)),
+            weights_turn: Arc::new(Semaphore::new(1)),
+            _task: task,
         })
     }
+
+    /// Locks the node's data directory. If that has a run for the same tickets, the node goes on in
+    /// its newest one.
+    fn take_directory(mut self, objective: Arc<LossObjective>) -> anyhow::Result<Opening> {
+        let plan = &mut self.plan;
+        let mut unnamed = None;
+        let mut locks = Vec::new();
+        if plan.directory.as_os_str().is_empty() {
+            let run = &plan.file.run;
+            let first = match run.continues {
+                Some(from) if run.is_upgrade() => from.run,
+                _ => run.run_id(),
+            };
+            let (folder, lock) = UnnamedFolder::take(&first, self.embedding.creation.is_some())?;
+            plan.directory.clone_from(&unnamed.insert(folder).path);
+            locks.push((plan.directory.clone(), lock));
+        }
+        plan.run_path = Some(oldest(&plan.directory).join("run.toml"));
+        if let Ok(Some(kept)) = read(&plan.directory)
+            && kept.file.run.ticket_id() == plan.file.run.ticket_id()
+        {
+            if kept.file.run != plan.file.run {
+                plan.base = None;
+            }
+            plan.file = kept.file;
+            plan.directory = kept.directory;
+        }
+        let mut opening = Opening { builder: self, objective, secret: None, locks, unnamed };
+        opening.lock()?;
+        Ok(opening)
+    }
+}
+
+/// Moves the node into the successor, if its run is an unfinished one of an earlier release. Returns
+/// what is left to do if that needs other members, because the caller may start them only later.
+fn begin_upgrade(opening: &mut Opening) -> anyhow::Result<Option<Box<Waiting>>> {
+    let NodeBuilder { plan, settings, .. } = &mut opening.builder;
+    if !plan.file.run.is_of_earlier_release() {
+        return Ok(None);
+    }
+    if plan.directory.join("run.toml").exists() {
+        // Only the old run has values with which the loss can be compared.
+        keep_base(&mut plan.file, &plan.directory, None)?;
+        loss::load(&plan.file, &opening.objective)?;
+    }
+    match upgrade::begin(plan.clone(), settings)? {
+        Begun::Ready(next) => *plan = *next,
+        Begun::Waiting(waiting) => return Ok(Some(waiting)),
+    }
+    Ok(None)
 }

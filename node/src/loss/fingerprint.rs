@@ -22,14 +22,15 @@ const SHIFT: f32 = 0.1;
 
 /// A loss at two points. The manifest has this as JSON, instead of a hash of the data.
 #[derive(Clone, Debug, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
 pub(crate) struct Fingerprint {
     /// Zero if each member has its own.
     rows: usize,
-    /// The loss of the base model.
-    at_base: f64,
+    /// The loss of the base model. A successor lacks it, because its members must derive one manifest.
+    at_base: Option<f64>,
     /// The loss with shifted weights, if that is finite.
     shifted: Option<f64>,
-    /// The range of these values and those of single rows. Runs of release 0.7.0 lack it.
+    /// The range of these values and those of single rows. Without it, a member takes its own.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     spread: Option<f64>,
 }
@@ -37,7 +38,7 @@ pub(crate) struct Fingerprint {
 impl Fingerprint {
     /// That of members with their own rows, whose losses differ.
     pub(crate) const OF_OWN_ROWS: Fingerprint =
-        Fingerprint { rows: 0, at_base: 0.0, shifted: None, spread: None };
+        Fingerprint { rows: 0, at_base: Some(0.0), shifted: None, spread: None };
 
     pub(crate) fn take(objective: &LossObjective, base: &State) -> Result<Fingerprint, Error> {
         let rows = objective.spread_rows(CALL_ROWS_MAX);
@@ -64,16 +65,22 @@ impl Fingerprint {
             return Err(Error::NotFinite);
         }
         let extreme = |pick: fn(f64, f64) -> f64| values.iter().copied().fold(at_base, pick);
+        let spread = (extreme(f64::max) - extreme(f64::min)).min(f64::MAX);
         let found = Fingerprint {
             rows: objective.rows,
-            at_base,
+            at_base: Some(at_base),
             shifted: shifted.is_finite().then_some(shifted),
-            spread: Some((extreme(f64::max) - extreme(f64::min)).min(f64::MAX)),
+            spread: Some(spread),
         };
-        if !found.agree(at_base, again) {
+        if !agree(at_base, again, spread) {
             return Err(Error::NotRepeatable { first: at_base, second: again });
         }
         Ok(found)
+    }
+
+    /// This fingerprint for a run with another base model.
+    pub(crate) fn without_values(self) -> Fingerprint {
+        Fingerprint { rows: self.rows, at_base: None, shifted: None, spread: None }
     }
 
     /// Compares a member's loss with that of the run, and returns the first difference.
@@ -89,8 +96,12 @@ impl Fingerprint {
             return Err(Error::OtherRows { here: objective.rows, run: self.rows });
         }
         let found = Fingerprint::take(objective, base)?;
+        if self.at_base.is_none() {
+            return Ok(());
+        }
+        let spread = self.spread.or(found.spread).unwrap_or_default();
         for (here, run) in found.values().into_iter().zip(self.values()) {
-            if !self.agree(here, run) {
+            if !agree(here, run, spread) {
                 return Err(Error::OtherLoss { here, run });
             }
         }
@@ -98,16 +109,14 @@ impl Fingerprint {
     }
 
     fn values(&self) -> [f64; 2] {
-        [self.at_base, self.shifted.unwrap_or(f64::NAN)]
+        [self.at_base, self.shifted].map(|value| value.unwrap_or(f64::NAN))
     }
+}
 
-    /// Whether only rounding sets two values apart. A constant that is added to a loss does not make that likelier.
-    fn agree(&self, first: f64, second: f64) -> bool {
-        let size = first.abs().min(second.abs());
-        let allowed = match self.spread {
-            Some(spread) => TOLERANCE * size.min(spread) + ROUNDING * size.max(spread),
-            None => TOLERANCE * size,
-        };
-        (first.is_nan() && second.is_nan()) || (first - second).abs() <= allowed + NEAR_ZERO
-    }
+/// Whether only rounding sets two values of a loss with this `spread` apart. A constant that is
+/// added to the loss does not make that likelier.
+fn agree(first: f64, second: f64, spread: f64) -> bool {
+    let size = first.abs().min(second.abs());
+    let allowed = TOLERANCE * size.min(spread) + ROUNDING * size.max(spread);
+    (first.is_nan() && second.is_nan()) || (first - second).abs() <= allowed + NEAR_ZERO
 }

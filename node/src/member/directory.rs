@@ -25,6 +25,9 @@ use crate::storage::identity::{FILE_NAME, Identity, peer_of};
 use crate::storage::log::{LOG_NAME, Logged};
 use crate::storage::resume::begins_at;
 
+/// The file of a data directory whose scripts have ended together. A new start of the node removes it.
+pub(crate) const ENDED_FILE: &str = "ended";
+
 /// The data directory that the user has named, or the default one of a run. `run` is the short form of its identity.
 pub(crate) fn directory_or_default(named: Option<&Path>, run: &str) -> Result<PathBuf> {
     match named {

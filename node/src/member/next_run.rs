@@ -9,7 +9,6 @@ use rumormill::base::id::NodeId;
 use rumormill::protocol::message::{Request, Response};
 use rumormill::run::manifest::{Founders, Manifest};
 
-use crate::config::node_settings::NodeSettings;
 use crate::config::run_file::RunFile;
 use crate::console::refuse_if;
 use crate::daemon::peers::names;
@@ -17,9 +16,9 @@ use crate::daemon::peers::private_runs::invited_members;
 use crate::daemon::runtime;
 use crate::description::Predecessor;
 use crate::member::destination::{Destination, TELLING_WAIT};
-use crate::member::invitation;
 use crate::member::plan::Launch;
 use crate::member::replay::Replayed;
+use crate::member::{invitation, rows};
 use crate::storage::checkpoint::write_base;
 use crate::storage::file::{NEXT, newest, write_atomically};
 use crate::storage::identity::{DirectoryLock, FILE_NAME, Identity};
@@ -34,14 +33,14 @@ impl Replayed {
         next_key: NodeId,
         next_steps: u64,
     ) -> Result<Predecessor> {
-        let Replayed { file, state, protocol, .. } = self;
+        let Replayed { file, protocol, .. } = &self;
         // A stuck run has not decided what its creator has revoked.
         let revoked = revoked::read(&newest(directory))?;
         let is_removed = |id: &NodeId| {
             protocol.state().voters().is_revoked(id)
                 || revoked.iter().any(|revocation| revocation.key == *id)
         };
-        let mut members = invited_members(&protocol, is_removed);
+        let mut members = invited_members(protocol, is_removed);
         let mut left_out = BTreeSet::new();
         if let Some(graph) = &file.run.graph {
             if protocol.is_started() {
@@ -53,16 +52,25 @@ impl Replayed {
                 left_out.insert(graph.place_of(&removed));
             }
         }
-        Ok(Predecessor {
+        Ok(Predecessor { members, left_out, ..self.without_members(Some(next_key), next_steps) })
+    }
+
+    /// This run as the predecessor of one with this key and length, before its members are chosen.
+    pub(crate) fn without_members(self, next_key: Option<NodeId>, next_steps: u64) -> Predecessor {
+        let Replayed { file, prepared, state, protocol, .. } = self;
+        Predecessor {
             file,
+            objective: prepared.task.objective().ok().cloned(),
+            dataset: prepared.dataset,
+            shards: prepared.shards,
             model: state,
             height: protocol.certified(),
             past: protocol.past(),
-            members,
-            left_out,
+            members: Vec::new(),
+            left_out: BTreeSet::new(),
             next_key,
             next_steps,
-        })
+        }
     }
 }
 
@@ -86,9 +94,6 @@ pub(crate) fn founders(predecessor: &Predecessor, asked: Option<u16>) -> Result<
 /// next run if it does, and otherwise the same `plan`.
 pub(crate) fn follow_if_trained_on(plan: Launch, destination: &Destination) -> Result<Launch> {
     let Launch { file: RunFile { run, node, .. }, directory, .. } = &plan;
-    if !run.ruleset().next_runs {
-        return Ok(plan);
-    }
     let runtime = runtime()?;
     let _within = runtime.enter();
     let mut visit = destination.visit()?;
@@ -100,28 +105,31 @@ pub(crate) fn follow_if_trained_on(plan: Launch, destination: &Destination) -> R
     say!("the run's creator trains the model further, and this node follows");
     let _lock = DirectoryLock::acquire(directory)?;
     visit.patience = patience;
-    follow(directory, node.clone(), &next, |path| match write_own_base(directory, &next, path) {
-        true => Ok(()),
-        false => write_atomically(path, runtime.block_on(visit.download_base(&next))?),
+    follow(directory, RunFile::new((*next).clone(), node.clone()), |path| {
+        if write_own_base(directory, &next, path) {
+            return Ok(());
+        }
+        write_atomically(path, runtime.block_on(visit.download_base())?)
     })?;
     Launch::followed(directory)?.context("the run that this node follows was not saved")
 }
 
-/// Saves the run that a node follows. `write_base` writes its base model to a path. The node keeps its identity.
+/// Saves the `next` run that a node follows, and returns its file. `write_base` writes its base
+/// model to a path. The node keeps its identity.
 pub(crate) fn follow(
     directory: &Path,
-    settings: NodeSettings,
-    next: &Manifest,
+    mut next: RunFile,
     write_base: impl FnOnce(&Path) -> Result<()>,
-) -> Result<()> {
+) -> Result<RunFile> {
     let folder = directory.join(NEXT);
     crate::system::create_private_folder(&folder).with_context(|| folder.display().to_string())?;
     Identity::load(&directory.join(FILE_NAME))?.save(&folder)?;
     // With these, the members find each other in the new run.
-    let of_the_key = ["ticket", invitation::FILE_NAME, "tickets", "revoked"]
-        .into_iter()
-        .filter(|_| next.tickets_of.is_some());
-    for name in ["port", "peers", "relays", names::FILE_NAME].into_iter().chain(of_the_key) {
+    let mut kept = vec!["port", "peers", "relays", names::FILE_NAME, rows::OWN_NOTE];
+    if next.run.tickets_of.is_some() {
+        kept.extend(["ticket", invitation::FILE_NAME, "tickets", "revoked"]);
+    }
+    for name in kept {
         if directory.join(name).exists() {
             std::fs::copy(directory.join(name), folder.join(name))
                 .with_context(|| folder.join(name).display().to_string())?;
@@ -129,10 +137,10 @@ pub(crate) fn follow(
     }
     let base = folder.join("base.safetensors");
     write_base(&base)?;
-    let node = settings.with_base(&base);
-    let file = RunFile::new(next.clone(), node);
+    next.node = next.node.with_base(&base);
     // This file comes last: with it the folder counts as a run.
-    write_atomically(&folder.join("run.toml"), &file.render()?)
+    write_atomically(&folder.join("run.toml"), &next.render()?)?;
+    Ok(next)
 }
 
 /// Writes the base model of the next run, if it is the last model of this data directory. Then it need not be fetched.

@@ -4,11 +4,12 @@ use std::path::{Path, PathBuf};
 
 use anyhow::Result;
 use rumormill::base::time::Time;
+use rumormill::run::manifest::Manifest;
 
 use crate::config::run_file::RunFile;
 use crate::config::ticket::TicketLine;
 use crate::member::directory::directory_or_default;
-use crate::storage::file::newest;
+use crate::storage::file::{newest, oldest};
 
 /// A node that is to be started.
 #[derive(Clone, Debug)]
@@ -60,6 +61,24 @@ impl Launch {
         }
         let file = RunFile::read(&newest.join("run.toml"))?;
         Ok(Some(Launch::in_directory(file, newest)))
+    }
+
+    /// The run as its creator has asked for it. An upgrade has only the length that was left, and
+    /// other founders, so this is its predecessor if the data directory has that.
+    pub(crate) fn run_as_made(&self) -> Result<Manifest> {
+        if !self.file.run.is_upgrade() || oldest(&self.directory) == self.directory {
+            return Ok(self.file.run.clone());
+        }
+        Ok(RunFile::read(&self.directory.with_file_name("run.toml"))?.run)
+    }
+
+    /// The run file beside which the signed list of founders is. That beside the key at `run_path`
+    /// is the list of the first run that had the key.
+    pub(crate) fn founded_at(&self, run_path: &Path) -> PathBuf {
+        match self.file.run.tickets_of {
+            Some(_) => self.directory.join("run.toml"),
+            None => run_path.to_owned(),
+        }
     }
 
     /// Whether a node that `stays` has no script in a run of scripts. It only votes and relays then.

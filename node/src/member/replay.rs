@@ -8,6 +8,7 @@ use rumormill::base::keys::Keys;
 use rumormill::learner::Change;
 use rumormill::model::params::{State, Update};
 use rumormill::protocol::{Config, Protocol};
+use rumormill::sparse::settings::ENDLESS_STEPS;
 
 use crate::config::run_file::RunFile;
 use crate::member::directory::checkpoints_of;
@@ -50,17 +51,32 @@ impl Replayed {
         }
         let directory = &directory;
         let mut file = run_file(directory)?;
-        let (run, frames) = (file.run.run_id(), file.run.basis());
+        let run = file.run.run_id();
         let (log, unfinished) = log::read(directory, run)?;
         let prepared = rows::prepare(&mut file, directory)?;
-        let keys = Keys::from_seed(Identity::load_or_any(directory)?.seed());
-        let mut state = prepared.task.base.clone();
         let base = &prepared.task.base;
         let checkpoints = if whole {
             earliest_checkpoint(directory, &log, run, base)?
         } else {
             checkpoints_of(directory, &log, run, base)
         };
+        let replayed = Replayed::of_log(file, prepared, directory, &log, checkpoints, whole)?;
+        Ok(Replayed { unfinished, ..replayed })
+    }
+
+    /// Replays these entries of a directory's log, from the first of the `checkpoints` that fits.
+    pub(crate) fn of_log(
+        file: RunFile,
+        prepared: Prepared,
+        directory: &Path,
+        log: &[Logged],
+        checkpoints: Vec<CheckpointDelta>,
+        whole: bool,
+    ) -> Result<Replayed> {
+        let run = file.run.run_id();
+        let frames = file.run.basis();
+        let keys = Keys::from_seed(Identity::load_or_any(directory)?.seed());
+        let mut state = prepared.task.base.clone();
         let mut waiting: Vec<Update> = Vec::new();
         let mut moves = |update: ModelUpdate| match update {
             ModelUpdate::Add(beyond) => state.add(&beyond),
@@ -76,7 +92,7 @@ impl Replayed {
             &file.run,
             &keys,
             &Config { rejudges: whole, ..Config::default() },
-            &log,
+            log,
             &Records::of(directory),
             checkpoints,
             &mut moves,
@@ -90,7 +106,22 @@ impl Replayed {
             chain: protocol.digest(),
         };
         let entries = log.len();
-        Ok(Replayed { file, prepared, id, state, entries, unfinished, protocol })
+        Ok(Replayed { file, prepared, id, state, entries, unfinished: 0, protocol })
+    }
+
+    /// The steps per member that the run has not taken.
+    pub(crate) fn steps_left(&self) -> u64 {
+        let Replayed { file: RunFile { run, .. }, protocol, id, .. } = self;
+        let is_endless = run.sparse.as_ref().is_some_and(|sparse| sparse.steps == ENDLESS_STEPS);
+        if run.has_scripts() && is_endless {
+            return ENDLESS_STEPS;
+        }
+        match protocol.state().last_plan() {
+            Some(plan) if !protocol.is_finished() => {
+                plan.decay.end.saturating_sub(plan.first_step + u64::from(plan.steps))
+            }
+            _ => (protocol.state().rounds(run) - id.round).saturating_mul(run.local_steps().into()),
+        }
     }
 }
 

@@ -25,7 +25,7 @@ use crate::storage::log::LOG_NAME;
 pub(crate) const COPY: &str = "data";
 
 /// The file of a data directory that has the number and the hash of a member's own rows.
-const OWN_NOTE: &str = "rows";
+pub(super) const OWN_NOTE: &str = "rows";
 
 /// What this node has does not fit the run that it wants to join.
 #[derive(Debug, thiserror::Error)]
@@ -106,7 +106,7 @@ fn prepare_own_folder(file: &mut RunFile, directory: &Path) -> Result<Prepared> 
     let mut earlier = file.clone();
     earlier.node.inputs.is_one_table = true;
     let Some(prepared) = earlier.prepare().ok().filter(is_noted) else { return present };
-    crate::prepare::run_data::warn_of_one_table();
+    crate::prepare::released::warn_of_one_table();
     *file = earlier;
     Ok(prepared)
 }

@@ -9,10 +9,8 @@ use libp2p::Multiaddr;
 use rumormill::base::id::RunId;
 use rumormill::base::keys::Keys;
 use rumormill::consensus::ticket::Terms;
-use rumormill::run::ruleset::Ruleset;
 
 use crate::config::ticket::{TicketLine, TicketSecret};
-use crate::console::refuse_if;
 use crate::daemon::peers::private_runs::unix_s;
 use crate::net::peer_of;
 use crate::storage::identity::random_bytes;
@@ -31,16 +29,12 @@ pub(crate) fn lifetime(text: &str) -> Result<Duration, String> {
         .ok_or_else(|| "expected a number with its unit, such as 30m, 12h or 7d".into())
 }
 
-/// The terms of a ticket that is made now, for a run with these rules.
-pub(crate) fn terms(uses: u16, lifetime: Option<Duration>, rules: &Ruleset) -> Result<Terms> {
-    refuse_if(
-        lifetime.is_some() && !rules.revocation,
-        "--expires: tickets of a run of rumormill 0.2 or older cannot expire; make a new run",
-    )?;
-    Ok(Terms {
+/// The terms of a ticket that is made now.
+pub(crate) fn terms(uses: u16, lifetime: Option<Duration>) -> Terms {
+    Terms {
         uses,
         expires: lifetime.and_then(|lifetime| NonZeroU64::new(unix_s() + lifetime.as_secs())),
-    })
+    }
 }
 
 /// The secret of a new ticket. The data directory notes it.
@@ -50,10 +44,15 @@ pub(crate) fn secret(
     terms: Terms,
     directory: &Path,
 ) -> Result<TicketSecret> {
-    let random = random_bytes();
-    let secret = TicketSecret::new(run, run_key, std::array::from_fn(|index| random[index]), terms);
+    let secret = draw(run, run_key, terms);
     revoked::note_ticket(directory, secret.guest().ticket.key)?;
     Ok(secret)
+}
+
+/// The secret of a new ticket, which no data directory has noted yet.
+pub(crate) fn draw(run: &RunId, run_key: &Keys, terms: Terms) -> TicketSecret {
+    let random = random_bytes();
+    TicketSecret::new(run, run_key, std::array::from_fn(|index| random[index]), terms)
 }
 
 /// The line with which others join.

@@ -21,6 +21,16 @@ use super::{exchange, relays};
 const PROTOCOL_VERSION: &str = "/rumormill/1";
 pub(super) const AGENT_VERSION: &str = concat!("rumormill/", env!("CARGO_PKG_VERSION"));
 
+/// What the user is told after the name of a peer that exchanges no frames with this node, if its
+/// `agent` is another release. Otherwise it is a relay, or another program.
+pub(crate) fn other_release(agent: &str) -> Option<String> {
+    agent.starts_with("rumormill/").then(|| {
+        format!(
+            "runs {agent}, this is {AGENT_VERSION}: they cannot talk to each other; install the same version on both machines"
+        )
+    })
+}
+
 /// What the name of every node and relay begins with, and what that of a visitor ends with.
 pub(super) const AGENT: &str = "rumormill";
 pub(super) const VISITOR: &str = " (visitor)";

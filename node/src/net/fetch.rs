@@ -12,7 +12,7 @@ use libp2p::request_response;
 use tokio::time::timeout;
 
 /// The protocol name that both ends negotiate.
-pub(super) const PROTOCOL: StreamProtocol = StreamProtocol::new("/rumormill/fetch/1");
+pub(super) const PROTOCOL: StreamProtocol = StreamProtocol::new("/rumormill/fetch/2");
 
 /// Maximum time for a request and its response. It suffices for a megabyte at 10 kbit/s.
 pub(super) const WHOLE_TIME_MAX: Duration = Duration::from_secs(900);

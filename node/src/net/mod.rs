@@ -71,6 +71,7 @@ pub use address::{
     Reach, has_public_relays, ip_of, is_same_network, peer_of, port_of, reach, usable_here,
     with_peer,
 };
+pub(crate) use behaviour::other_release;
 pub use config::NetworkConfig;
 pub use error::NetworkError;
 pub use event::{

@@ -133,7 +133,10 @@ pub(crate) fn continued_data_hash(run: &Manifest) -> Result<String> {
         Ok(fingerprint) => Ok(serde_json::to_string(&fingerprint.without_losses())?),
         // That of a black box is a value at its base model.
         Err(_) if run.is_black_box() => Ok(String::new()),
-        Err(_) => Ok(run.data_hash.clone()),
+        Err(_) => match serde_json::from_str::<crate::loss::Fingerprint>(&run.data_hash) {
+            Ok(fingerprint) => Ok(serde_json::to_string(&fingerprint.without_values())?),
+            Err(_) => Ok(run.data_hash.clone()),
+        },
     }
 }
 

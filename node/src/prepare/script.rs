@@ -173,11 +173,11 @@ pub(crate) fn own_base(session: &Session, run: &Manifest) -> Option<State> {
     first_weights(session).ok().filter(|base| hex::encode(base.hash()) == run.base_hash)
 }
 
-/// Whether a script must sort its tensors into trained, frozen and buffers as release 0.3.0 did. Runs of that release have such tensors,
-/// and so have the runs that continue them.
+/// Whether a script must sort its tensors into trained, frozen and buffers as release 0.3.0 did. The successors of
+/// that release's runs have such tensors.
 pub(crate) fn needs_old_tensors(run: &Manifest, own: &Description) -> bool {
     let is_sequel = run.continues != Some(Continuation::OF_FILE) && run.earlier_trainings == 0;
-    run.has_scripts() && (!run.ruleset().next_runs || (is_sequel && check_sizes(run, own).is_err()))
+    run.has_scripts() && is_sequel && check_sizes(run, own).is_err()
 }
 
 /// Compares a script's model with what a manifest says of the run's. Only the base model has the tensors' names.

@@ -1,6 +1,8 @@
 //! Makes a run that goes on from another one, with that one's model and settings and the newest
 //! rules. Nothing is measured, so neither a user's program nor a script is started.
 
+use std::sync::Arc;
+
 use anyhow::Result;
 use rumormill::model::objective::ModelSpec;
 use rumormill::run::continuation::Continuation;
@@ -10,7 +12,8 @@ use rumormill::sparse::settings::ENDLESS_STEPS;
 
 use crate::console::{refuse_if, span};
 use crate::description::{Predecessor, RunDescription};
-use crate::prepare::prepared::Prepared;
+use crate::prepare::prepared::{Loaded, Prepared};
+use crate::prepare::task::TrainingTask;
 use crate::prepare::{program, successor_graph};
 
 impl RunDescription {
@@ -26,7 +29,7 @@ impl RunDescription {
             self.evaluations.is_some() && !old.is_black_box(),
             "--evaluations is for black boxes; set the length of this run with --rounds",
         )?;
-        let mut run = file.prepare()?;
+        let mut run = loaded(predecessor)?;
         let members = founders.count();
         let mut next = Manifest {
             base_hash: run.task.hash_of(model),
@@ -35,11 +38,11 @@ impl RunDescription {
             baseline: old.baseline.map(|baseline| Baseline { trial_score: None, ..baseline }),
             black_box: old.black_box.clone().map(|settings| settings.continued_from(model)),
             continues: Some(Continuation::new(old.run_id(), predecessor.height)),
-            key: Some(predecessor.next_key),
+            key: predecessor.next_key,
             tickets_of: predecessor.keeps_key().then(|| old.ticket_id().to_string()),
             earlier_trainings: 0,
             earlier_members: predecessor.members.clone(),
-            admission: self.next_admission(old, &founders),
+            admission: self.next_admission(predecessor, &founders),
             graph: successor_graph::graph(predecessor)?,
             faulty: old.faulty.filter(|faulty| 3 * usize::from(*faulty) < members),
             early_s: early_s(members as u16),
@@ -58,14 +61,17 @@ impl RunDescription {
         Ok(run)
     }
 
-    /// Who may join the successor. It is open only if its predecessor is.
-    fn next_admission(&self, old: &Manifest, founders: &Founders) -> Admission {
-        match (old.admission, founders) {
-            // Up to 0.8.0, a run was open without anybody having chosen that.
-            (Admission::Open, _) if old.version > MOMENTA_VERSION => {
-                self.admission.unwrap_or(Admission::Open)
-            }
-            (Admission::Closed, Founders::Members(_)) => Admission::Closed,
+    /// Who may join the successor. It is open if the user asks for that, or has done so before.
+    fn next_admission(&self, predecessor: &Predecessor, founders: &Founders) -> Admission {
+        let old = &predecessor.file.run;
+        // Up to 0.8.0, a run was open without anybody having chosen that.
+        let was_opened = old.admission == Admission::Open && old.version > MOMENTA_VERSION;
+        match (self.admission, founders) {
+            // Without a key, there are no tickets.
+            _ if predecessor.next_key.is_none() => Admission::Closed,
+            (Some(Admission::Open), _) => Admission::Open,
+            (None, _) if was_opened => Admission::Open,
+            (_, Founders::Members(_)) if old.admission == Admission::Closed => Admission::Closed,
             _ => Admission::Invited,
         }
     }
@@ -98,6 +104,22 @@ impl RunDescription {
     }
 }
 
+/// The predecessor as a run that is ready to start, with the data that it has loaded.
+fn loaded(predecessor: &Predecessor) -> Result<Prepared> {
+    let Predecessor { file, dataset, shards, objective, model, .. } = predecessor;
+    let Some(objective) = objective else {
+        // A run of scripts has no data.
+        return file.prepare();
+    };
+    let loaded = Loaded {
+        dataset: Arc::clone(dataset),
+        data_hash: file.run.data_hash.clone(),
+        spec: file.run.model.parse()?,
+        task: TrainingTask::new(Arc::clone(objective), dataset, model.clone()),
+    };
+    Ok(Prepared::new(file.run.clone(), loaded, *shards))
+}
+
 /// Says in which members, rules and limits a run differs from the `old` one that it continues.
 pub(crate) fn tell_changes(old: &Manifest, new: &Manifest) {
     if let Some(graph) = &old.graph {
@@ -110,7 +132,13 @@ pub(crate) fn tell_changes(old: &Manifest, new: &Manifest) {
         );
     }
     if old.admission == Admission::Open && new.admission != Admission::Open {
-        say!("the new run is by invitation: members that joined without a ticket need one now");
+        if new.is_upgrade() {
+            say!(
+                "the new run is by invitation: its members stay, but newcomers need a ticket. `share --train-on --admission open` opens it again"
+            );
+        } else {
+            say!("the new run is by invitation: members that joined without a ticket need one now");
+        }
     }
     if old.version < new.version {
         say!(

@@ -19,5 +19,6 @@ pub mod revoked;
 pub mod run_key;
 pub mod running;
 pub mod training;
+pub(crate) mod upgrade;
 pub mod warm;
 pub mod weights;

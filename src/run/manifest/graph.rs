@@ -125,7 +125,7 @@ impl Manifest {
         let Some(graph) = &self.graph else { return Ok(()) };
         let nodes = graph.names.len();
         require!(
-            u16::try_from(nodes).is_ok_and(|nodes| self.founders == Founders::Minimum(nodes)),
+            self.founders.count() == nodes,
             "graph",
             "has {nodes} names, so founders must be {{ minimum = {nodes} }}"
         );
@@ -148,6 +148,13 @@ impl Manifest {
             "graph",
             "needs different keys, at rising places below {nodes}"
         );
+        if let Founders::Members(members) = &self.founders {
+            require!(
+                graph.vacancies(members).free.is_empty(),
+                "graph",
+                "needs one founder for each of its names"
+            );
+        }
         let is_rate = |rate: f32| rate >= 0.0 && rate.is_finite();
         let mut ends = BTreeSet::new();
         for &(a, b, share) in &graph.edges {
@@ -230,6 +237,18 @@ mod tests {
     #[test]
     fn a_node_that_does_not_relay_hides_those_behind_it() {
         assert_eq!(line().reached(3, |place| place != 1), BTreeSet::from([1, 2, 3]));
+    }
+
+    #[test]
+    fn named_founders_must_fill_the_graph() {
+        let check = |places: [usize; 4], nth: [usize; 4]| {
+            let graph = line();
+            let key = |index: usize| nodes_at(&graph, places[index]).nth(nth[index]).unwrap();
+            let founders = Founders::Members((0..4).map(key).collect());
+            Manifest { graph: Some(graph), founders, ..Manifest::template() }.check()
+        };
+        assert_eq!(check([2, 0, 1, 3], [0; 4]), Ok(()));
+        assert_eq!(check([0, 0, 1, 3], [0, 1, 0, 0]).unwrap_err().field, "graph");
     }
 
     #[test]

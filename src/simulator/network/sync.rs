@@ -126,6 +126,7 @@ impl<T: Trainer> Simulation<T> {
             | Request::Names(_)
             | Request::Stage(_)
             | Request::Revoked(_)
+            | Request::Upgrade
             | Request::Finished(_)
             | Request::Listing { .. }
             | Request::Project { .. }

@@ -63,10 +63,6 @@ struct Creator {
 impl Creator {
     fn find(OwnRun { run: path, data_dir }: &OwnRun) -> Result<Creator> {
         let RunFile { run: manifest, invitation, .. } = RunFile::read(path)?;
-        ensure!(
-            manifest.ruleset().revocation,
-            "a run of rumormill 0.2 or older cannot revoke anything; make a new one, with --from for its model"
-        );
         let keys = run_key::find(path, &manifest)?.with_context(|| {
             format!("{} is missing, or it is the key of another run: only the run's creator can do this", run_key::path_of(path).display())
         })?;

@@ -6,7 +6,6 @@ use std::sync::Arc;
 
 use anyhow::{Result, ensure};
 use rumormill::run::manifest::Founders;
-use rumormill::sparse::settings::ENDLESS_STEPS;
 
 use crate::config::gradient::GradientChoice;
 use crate::config::run_file::RunFile;
@@ -57,7 +56,7 @@ pub(crate) fn run(args: &ContinueArgs) -> Result<u8> {
     let files = RunFiles::new(&args.out, &inputs, originals_of_node(&args.data_dir), args.force);
     files.check()?;
     let old = Replayed::read(&args.data_dir, false)?;
-    let steps = steps_left(&old);
+    let steps = old.steps_left();
     ensure!(
         steps > 0 || args.rounds.is_some(),
         "the old run has no rounds left; set the number of rounds of the new one with --rounds"
@@ -113,20 +112,6 @@ pub(crate) fn run(args: &ContinueArgs) -> Result<u8> {
         );
     }
     Ok(0)
-}
-
-/// The steps per member that the old run has not taken.
-fn steps_left(old: &Replayed) -> u64 {
-    let Replayed { file: RunFile { run, .. }, protocol, id, .. } = old;
-    if run.has_scripts() && run.sparse.as_ref().is_some_and(|own| own.steps == ENDLESS_STEPS) {
-        return ENDLESS_STEPS;
-    }
-    match protocol.state().last_plan() {
-        Some(plan) if !protocol.is_finished() => {
-            plan.decay.end.saturating_sub(plan.first_step + u64::from(plan.steps))
-        }
-        _ => (protocol.state().rounds(run) - id.round).saturating_mul(run.local_steps().into()),
-    }
 }
 
 /// The places of the hosts that the old run has missed, as the user's flags correct them.

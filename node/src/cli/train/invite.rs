@@ -52,7 +52,7 @@ pub(crate) fn run(args: &InviteArgs) -> Result<u8> {
     if keys.is_none() {
         say!("without {}, new members get no vote", key_path.display());
     }
-    let terms = terms(args.uses, args.expires, file.run.ruleset())?;
+    let terms = terms(args.uses, args.expires);
     let secret = keys.map(|keys| secret(&run, &keys, terms, &directory)).transpose()?;
     crate::terminal::print(&command(&run, &addresses, secret)?)?;
     Ok(0)

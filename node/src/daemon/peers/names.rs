@@ -204,8 +204,7 @@ impl Names {
             disk.save(path, names().map(|name| hex::encode(codec::encode(name)) + "\n").collect());
             self.is_unsaved = false;
         }
-        // Nodes of released programs would take the request for an offence.
-        for (node, peer) in links.iter().filter(|_| protocol.manifest().ruleset().credits) {
+        for (node, peer) in links {
             let told = self.told.entry(*node).or_default();
             let news = names().filter(|name| told.get(&name.node) != Some(&name.version));
             let news = Vec::from_iter(news.take(SENT_MAX).cloned());

@@ -379,12 +379,8 @@ impl Peers {
         // Local networks have nodes of other programs, and relays take part in no run.
         self.forget_found(network, peer);
         let is_new = self.foreign.len() < OTHERS_MAX && self.foreign.insert(peer);
-        if is_new && agent.starts_with("rumormill/") {
-            warn!(
-                "{peer} runs {agent}, this is rumormill/{}: they cannot talk to each other; install the \
-                 same version on both machines",
-                env!("CARGO_PKG_VERSION")
-            );
+        if is_new && let Some(problem) = crate::net::other_release(agent) {
+            warn!("{peer} {problem}");
         }
     }
 

@@ -47,6 +47,8 @@ pub struct ProgressUpdate {
     pub standing: Option<Standing>,
     /// Whether the node has a vote in an unfinished run with other members, or may be about to get one. `None` until it runs.
     pub is_needed: Option<bool>,
+    /// Before the daemon of a successor runs: what the upgrade waits for, in a sentence.
+    pub awaits_upgrade: Option<String>,
 }
 
 /// What only reports need: progress, speed, weights and the metrics history.
@@ -178,6 +180,7 @@ impl Reports {
             finished: protocol.is_finished().then(|| protocol.digest().to_string()),
             standing: self.standing,
             is_needed: Some(is_needed(protocol)),
+            awaits_upgrade: None,
         };
         self.progress.send_replace(progress);
     }

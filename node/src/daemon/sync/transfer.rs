@@ -17,6 +17,8 @@ use crate::daemon::sync::state::{Checkpoints, DiskResult, Failed, Next, StateSyn
 use crate::net::{Network, RequestId, ResponseToken};
 use crate::storage::disk::Disk;
 use crate::storage::identity::name_of;
+use crate::storage::upgrade;
+
 impl StateSync {
     /// Begins to download a checkpoint that the voters have signed. Returns `false` if this node has no place for it.
     pub(crate) fn download(
@@ -32,12 +34,7 @@ impl StateSync {
             return false;
         }
         let (len_max, dim) = (protocol.rules().snapshot_len_max(), self.layout.dim() as u64);
-        // Nodes of older programs do not know the request for the hashes of pieces.
-        let others = protocol
-            .neighbors()
-            .edges()
-            .map(|edge| edge.peer)
-            .filter(|_| protocol.manifest().ruleset().shared_downloads);
+        let others = protocol.neighbors().edges().map(|edge| edge.peer);
         let Some(fetch) = Fetch::new(from, certified, model, handovers, len_max, dim) else {
             return false;
         };
@@ -175,6 +172,22 @@ impl StateSync {
             });
             let response = read
                 .map_or(Response::Nothing, |(total, bytes)| Response::Checkpoint { total, bytes });
+            Some(DiskResult::Answer { peer, token, response })
+        });
+    }
+
+    /// Reads the votes for this run, if it is an upgrade. The answer comes from the disk's thread.
+    pub(crate) fn read_upgrade(
+        &self,
+        disk: &mut Disk<DiskResult>,
+        peer: PeerId,
+        token: ResponseToken,
+    ) {
+        let path = self.checkpoints.as_ref().map(|kept| kept.directory.join(upgrade::CERTIFICATE));
+        disk.run(move |_| {
+            let votes = path.and_then(|path| upgrade::read(&path).ok());
+            let votes = votes.filter(|votes| !votes.is_empty());
+            let response = votes.map_or(Response::Nothing, Response::Upgrade);
             Some(DiskResult::Answer { peer, token, response })
         });
     }

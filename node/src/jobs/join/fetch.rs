@@ -37,6 +37,7 @@ use crate::prepare::own_rows::tell_withheld;
 use crate::prepare::script::own_base;
 use crate::script::Session;
 use crate::storage::checkpoint::write_base;
+use crate::upgrade::NO_HISTORY;
 
 /// Time between two questions to a creator that waits for founders.
 const PAUSE: Duration = Duration::from_millis(500);
@@ -44,19 +45,14 @@ const PAUSE: Duration = Duration::from_millis(500);
 /// After this time without its answer, a friend is told.
 const SILENCE: Duration = Duration::from_secs(5);
 
-/// Fetches the run from its node. `is_recent` becomes whether that node speaks the present protocol.
-pub(super) fn fetch(
-    destination: &Destination,
-    args: &JoinArgs,
-    is_recent: &mut bool,
-    remote: &Remote,
-) -> Result<Launch> {
+/// Fetches the run from its node.
+pub(super) fn fetch(destination: &Destination, args: &JoinArgs, remote: &Remote) -> Result<Launch> {
     say!("asking the node that invites about its run…");
     let (inputs, has_data) = (&args.settings.inputs, args.settings.inputs.has("data"));
     let mut members = Vec::new();
     let (manifest, base, data) = runtime()?.block_on(async {
         let mut visit = destination.visit()?;
-        let run = manifest(&mut visit, inputs, is_recent, remote).await?;
+        let run = manifest(&mut visit, inputs, remote).await?;
         remote.reach(Step::Fetching);
         let found = run.ticket_id().short();
         if let Some(expected) = destination.ticket.as_ref().map(TicketLine::run).filter(|expected| *expected != found) {
@@ -65,11 +61,11 @@ pub(super) fn fetch(
         check_weights(run.model.starts_with("language"), inputs)?;
         let (mut base, mut data) = (None, None);
         if run.continues.is_some() && (!run.has_scripts() || (inputs.script.is_empty() && run.code.is_none())) {
-            base = Some(visit.download_base(&run).await?);
+            base = Some(visit.download_base().await?);
         }
         if run.data != DIGITS && !run.has_own_rows() {
             // A machine that has the files needs only the settings by which they are read.
-            data = visit.download(&run, Part::Data, if has_data { SETTINGS_LEN_MAX } else { DATA_LEN_MAX as u64 }).await?;
+            data = visit.download(Part::Data, if has_data { SETTINGS_LEN_MAX } else { DATA_LEN_MAX as u64 }).await?;
         }
         // The node that invites may be gone by the time that a script has loaded.
         if run.has_scripts() && let Ok(Response::Addresses(known)) = visit.ask(&Request::Addresses).await {
@@ -86,9 +82,7 @@ pub(super) fn fetch(
     let folder = plan.directory.join(COPY);
     let data = data.unwrap_or_default();
     if !data.is_empty() && data_files::unpack(&data, &folder, &mut plan.file.node.inputs)? {
-        if plan.file.run.ruleset().shared_downloads
-            && let Err(error) = keep_data(&plan.directory, &data)
-        {
+        if let Err(error) = keep_data(&plan.directory, &data) {
             tracing::warn!("later friends will get no data from this node: {error:#}");
         }
         tracing::info!("the training data were fetched into {}", folder.display());
@@ -135,7 +129,7 @@ pub(super) fn base_of_script(
             ensure!(!next.revises(run), Superseded);
             *run = *next;
         }
-        let base = visit.download_base(run).await?;
+        let base = visit.download_base().await?;
         visit.leave().await;
         anyhow::Ok(base)
     })?);
@@ -143,12 +137,7 @@ pub(super) fn base_of_script(
 }
 
 /// The manifest of the host's run. While that is not made yet, this sends a summary of this machine's rows, and waits.
-async fn manifest(
-    visit: &mut Visit,
-    inputs: &Inputs,
-    is_recent: &mut bool,
-    remote: &Remote,
-) -> Result<Manifest> {
+async fn manifest(visit: &mut Visit, inputs: &Inputs, remote: &Remote) -> Result<Manifest> {
     let (mut summary, mut told) = (None, None);
     loop {
         let mut answer = match told {
@@ -156,7 +145,6 @@ async fn manifest(
             None => visit.ask(&Request::Manifest).await?,
         };
         if let Response::Gathering { outline: Some(outline), .. } = &answer {
-            *is_recent = true;
             let (of, summary) = match &summary {
                 Some(known) => known,
                 None => &*summary.insert((outline.clone(), summarize(outline, inputs)?)),
@@ -170,7 +158,7 @@ async fn manifest(
         match answer {
             Response::Manifest(manifest) => {
                 manifest.check()?;
-                *is_recent = manifest.ruleset().shared_downloads;
+                ensure!(!manifest.is_of_earlier_release(), NO_HISTORY);
                 let doubtful = manifest
                     .schema
                     .iter()

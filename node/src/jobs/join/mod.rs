@@ -27,6 +27,7 @@ use crate::jobs::share::contradiction::contradiction;
 use crate::launch::command_line::is_in_background;
 use crate::launch::options::Options;
 use crate::launch::trainings::{Member, after_end, with_script};
+use crate::launch::upgrade::upgrade;
 use crate::member::destination::{Destination, TELLING_WAIT};
 use crate::member::directory::directory_or_default;
 use crate::member::plan::Launch;
@@ -43,8 +44,6 @@ const CHANGE_PAUSE: Duration = Duration::from_secs(2);
 pub(crate) struct Join {
     args: JoinArgs,
     destination: Destination,
-    /// Whether the inviting node knows the request that says why a friend cannot join. Nodes of older programs do not.
-    may_tell: bool,
     /// `None` until the run is known.
     friend: Option<Friend>,
 }
@@ -61,7 +60,7 @@ struct Friend {
 
 impl Join {
     pub(crate) fn new(args: JoinArgs, destination: Destination) -> Join {
-        Join { args, destination, may_tell: false, friend: None }
+        Join { args, destination, friend: None }
     }
 
     fn friend(&mut self) -> Result<&mut Friend> {
@@ -84,7 +83,7 @@ impl Join {
                 }
                 fetch::newest(plan, destination)?
             }
-            None => fetch(destination, args, &mut self.may_tell, remote)?,
+            None => fetch(destination, args, remote)?,
         };
         destination.directory = Some(plan.directory.clone());
         remote.reach(Step::Reading);
@@ -94,9 +93,8 @@ impl Join {
             // The length of the run that this line was written for may have been another.
             (settings.rounds, settings.seconds) = (None, None);
         }
-        if let Some(contradiction) =
-            contradiction(&settings, None, &plan.file, Path::new("the run"))?
-        {
+        let made = RunFile { run: plan.run_as_made()?, ..plan.file.clone() };
+        if let Some(contradiction) = contradiction(&settings, None, &made, Path::new("the run"))? {
             bail!("{contradiction}; leave it out");
         }
         plan.ticket.clone_from(&destination.ticket);
@@ -118,13 +116,16 @@ impl Join {
 
 impl Command for Join {
     fn prepare(&mut self, remote: &Remote) -> Result<Preparation> {
-        let plan = self.plan(remote)?;
+        let mut plan = self.plan(remote)?;
         remote.note_directory(&plan.directory);
         let (args, destination) = (&self.args, &self.destination);
         let own_words = &args.settings.inputs.script;
         let ended = after_end(&plan, own_words, args.options.stay);
         let mut options = args.options.clone();
         options.peer.extend(destination.addresses.iter().cloned());
+        if !matches!(ended, Some(Preparation::Done(_))) {
+            upgrade(&mut plan, &options, remote)?;
+        }
         let Friend { member, stages, run, has_own_script } = self.friend.insert(Friend {
             stages: Stages::new(&plan, destination, args, remote),
             run: plan.file.run.clone(),
@@ -174,7 +175,7 @@ impl Command for Join {
     }
 
     fn report(&mut self, outcome: Outcome, error: Option<&anyhow::Error>) -> Result<Aftermath> {
-        if let Some(unfit) = error.and_then(anyhow::Error::downcast_ref).filter(|_| self.may_tell) {
+        if let Some(unfit) = error.and_then(anyhow::Error::downcast_ref) {
             self.tell_unfit(unfit)?;
         }
         let Some(Friend { member, stages, has_own_script, .. }) = &mut self.friend else {

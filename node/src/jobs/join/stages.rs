@@ -61,8 +61,7 @@ impl Stages {
         remote: &Remote,
     ) -> Stages {
         let (run, ticket) = (&plan.file.run, destination.ticket.as_ref());
-        let is_told = run.ruleset().stages
-            && (run.has_scripts() || run.code.is_some())
+        let is_told = (run.has_scripts() || run.code.is_some())
             && ticket.is_some_and(|own| own.secret.is_some());
         let report = StageReport {
             friend: if is_told { number_of(plan) } else { 0 },

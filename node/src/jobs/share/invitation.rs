@@ -7,7 +7,6 @@ use anyhow::Result;
 use libp2p::Multiaddr;
 use rumormill::base::id::RunId;
 use rumormill::base::keys::Keys;
-use rumormill::run::ruleset::Ruleset;
 
 use super::args::ShareArgs;
 use super::reach::{STRANGERS_LEARN, is_for_all};
@@ -40,12 +39,11 @@ impl Invitation {
     pub(super) fn new(
         args: &ShareArgs,
         run: RunId,
-        rules: &Ruleset,
         keys: Option<Keys>,
         directory: &Path,
         exposed: String,
     ) -> Result<Invitation> {
-        let terms = terms(args.uses, args.expires, rules)?;
+        let terms = terms(args.uses, args.expires);
         let secret = keys.map(|keys| secret(&run, &keys, terms, directory)).transpose()?;
         let inputs = &args.settings.inputs;
         let addition = match crate::system::join(&inputs.script).unwrap_or_default() {

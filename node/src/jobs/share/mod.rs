@@ -17,7 +17,6 @@ use rumormill::base::keys::Keys;
 use rumormill::base::time::Time;
 use rumormill::data::shard::Shards;
 use rumormill::run::manifest::{Admission, Manifest, MethodKind};
-use rumormill::run::ruleset::Ruleset;
 use rumormill_supervisor::{Aftermath, Found, Outcome};
 
 use crate::config::gradient::GradientChoice;
@@ -35,6 +34,7 @@ use crate::jobs::share::invitation::{Invitation, exposure};
 use crate::launch::earlier_model::with_earlier_model;
 use crate::launch::options::Options;
 use crate::launch::trainings::{Member, after_end, with_script};
+use crate::launch::upgrade::upgrade;
 use crate::member::directory::directory_or_default;
 use crate::member::plan::Launch;
 use crate::output::RunFiles;
@@ -72,18 +72,28 @@ impl Share {
 }
 
 impl Command for Share {
-    fn prepare(&mut self, _: &Remote) -> Result<Preparation> {
+    fn prepare(&mut self, remote: &Remote) -> Result<Preparation> {
         let args = &self.args;
         let inputs = &args.settings.inputs;
-        let script =
-            |run| ScriptCommand::new(inputs.training_script(run), inputs, args.options.json);
         if args.run.exists() || args.train_on {
             revision::go_on(args, &newest(args)?)?;
-            let plan = newest(args)?;
-            let script = script(Some(&plan.file.run));
+            let mut plan = newest(args)?;
+            let script = ScriptCommand::new(
+                inputs.training_script(Some(&plan.file.run)),
+                inputs,
+                args.options.json,
+            );
             // Flags that ask for another run are refused, also after this one's end.
             checked_run_file(args)?;
-            if let Some(ended) = after_end(&plan, &script.words, args.options.stay) {
+            let ended = after_end(&plan, &script.words, args.options.stay);
+            if let Some(done @ Preparation::Done(_)) = ended {
+                return Ok(done);
+            }
+            if plan.file.run.schema.is_some() {
+                inputs.put_into(&mut plan.file.node.inputs);
+            }
+            upgrade(&mut plan, &args.options, remote)?;
+            if let Some(ended) = ended {
                 return Ok(ended);
             }
             if !revision::is_fresh(&plan) || script.words.is_empty() {
@@ -95,7 +105,7 @@ impl Command for Share {
         if args.with_code {
             self.code = Some(code::Offer::new(args, None)?.share()?);
         }
-        let script = script(None);
+        let script = ScriptCommand::new(inputs.training_script(None), inputs, args.options.json);
         Ok(if script.words.is_empty() {
             Preparation::Node
         } else {
@@ -166,7 +176,7 @@ fn creator(
             exposure(run.is_private(), args.with_data || run.code.is_some()),
         );
         let mut invitation =
-            Invitation::new(args, run.ticket_id(), run.ruleset(), keys, &plan.directory, exposed)?;
+            Invitation::new(args, run.ticket_id(), keys, &plan.directory, exposed)?;
         invitation.offer(run.code.as_deref());
         invitation.has_relay = !plan.file.node.part.relays.is_empty();
         invitation.teller(args, &plan.directory)
@@ -181,7 +191,8 @@ fn creator(
 fn checked_run_file(args: &ShareArgs) -> Result<RunFile> {
     let file = RunFile::read(&args.run)?;
     // After --train-on, the flags are those of the last run.
-    let last = newest(args).map(|plan| plan.file.run).ok().filter(|run| run.tickets_of.is_some());
+    let last = newest(args).and_then(|plan| plan.run_as_made()).ok();
+    let last = last.filter(|run| run.tickets_of.is_some());
     let settings = RunDescription {
         from: args.settings.from.clone().filter(|_| last.is_none()),
         ..args.settings.clone()
@@ -198,7 +209,8 @@ fn checked_run_file(args: &ShareArgs) -> Result<RunFile> {
             args.run.display()
         );
     }
-    if args.admission.is_some_and(|asked| asked != file.run.admission) {
+    let admissions = [file.run.admission, compared.run.admission];
+    if args.admission.is_some_and(|asked| !admissions.contains(&asked)) {
         bail!(
             "--admission differs from that of {}; for a new run, name a new file, such as --run new.toml",
             args.run.display()
@@ -285,15 +297,8 @@ fn gather(
         "the run is made when {members} members are there, from summaries of their rows; --members sets their number"
     );
     let keys = Some(Keys::from_seed(key.seed()));
-    let teller = Invitation::new(
-        args,
-        run,
-        &Ruleset::PRESENT,
-        keys,
-        &directory,
-        exposure(is_private, false),
-    )?
-    .teller(args, &directory)?;
+    let teller = Invitation::new(args, run, keys, &directory, exposure(is_private, false))?
+        .teller(args, &directory)?;
     let gathering =
         Gathering { rows, members, key: key.node_id(), is_private, friends: Default::default() };
     runtime()?.block_on(gathering.wait(&directory, &args.options, teller, remote))

@@ -36,7 +36,7 @@ pub(super) fn go_on(args: &ShareArgs, plan: &Launch) -> Result<()> {
             format!("--public-relays needs a run by invitation, but that of {file} is open")
         }),
     );
-    let is_possible = run.ruleset().next_runs && run_key::find(&args.run, run)?.is_some();
+    let is_possible = run_key::find(&args.run, run)?.is_some();
     let is_wanted = match () {
         // Friends keep the code that they have.
         () if args.train_on => args.with_code || is_exposed,
@@ -73,7 +73,7 @@ pub(super) fn go_on(args: &ShareArgs, plan: &Launch) -> Result<()> {
     }
     let code = changed.ok().map(|(offer, _)| offer.share()).transpose()?;
     let gets_code = run.code.is_none() && code.is_some() && args.admission.is_none();
-    let admission = (is_exposed || gets_code).then_some(Admission::Invited);
+    let admission = (is_exposed || gets_code).then_some(Admission::Invited).or(args.admission);
     let next = TrainOn {
         run_path: &args.run,
         data_dir: args.options.data_dir.as_deref(),

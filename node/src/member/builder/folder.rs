@@ -3,10 +3,11 @@
 use std::path::Path;
 
 use anyhow::Result;
+use rumormill::base::id::RunId;
 use rumormill::protocol::LogSource;
 
 use crate::config::data_files;
-use crate::config::look::look_for;
+use crate::config::look::look;
 use crate::config::run_file::RunFile;
 use crate::member::directory::{check_owner, check_run_file, keep_run_file, share_data};
 use crate::member::plan::Launch;
@@ -56,8 +57,18 @@ pub(super) fn open_log(
         Some(note) if note.is_copy => LogSource::Copy,
         _ => LogSource::Own,
     };
-    if recovery.repair
-        && let Err(error) = Replayed::read(directory, false)
+    if recovery.repair {
+        repair_log(directory, run)?;
+    }
+    let (store, entries) = Store::open(directory, run, sync)?;
+    check_owner(directory, &entries, &file.run, identity)?;
+    check_run_file(directory, file)?;
+    Ok(OpenLog { store, entries, source, instance })
+}
+
+/// Cuts the log off where its records are missing, or where it is damaged.
+pub(crate) fn repair_log(directory: &Path, run: RunId) -> Result<()> {
+    if let Err(error) = Replayed::read(directory, false)
         && let Some(ResumeError::Records { height, offset }) = error.downcast_ref()
     {
         let copy = log::cut_off(&directory.join(LOG_NAME), *offset)?;
@@ -66,22 +77,16 @@ pub(super) fn open_log(
             copy.display()
         );
     }
-    let (store, entries) = match Store::open(directory, run, sync) {
-        Err(StoreError::Damaged { path, offset, problem }) if recovery.repair => {
-            let copy = log::cut_off(&path, offset)?;
-            tracing::warn!(
-                "{} was damaged at byte {offset} ({problem}): the rest is dropped and fetched from \
-                 peers; {} is a copy of the whole file",
-                path.display(),
-                copy.display()
-            );
-            Store::open(directory, run, sync)?
-        }
-        opened => opened?,
-    };
-    check_owner(directory, &entries, &file.run, identity)?;
-    check_run_file(directory, file)?;
-    Ok(OpenLog { store, entries, source, instance })
+    if let Err(StoreError::Damaged { path, offset, problem }) = log::read(directory, run) {
+        let copy = log::cut_off(&path, offset)?;
+        tracing::warn!(
+            "{} was damaged at byte {offset} ({problem}): the rest is dropped and fetched from \
+             peers; {} is a copy of the whole file",
+            path.display(),
+            copy.display()
+        );
+    }
+    Ok(())
 }
 
 /// Keeps the tensors that only exports need. A script that changes them writes them anew at its end.
@@ -103,7 +108,7 @@ pub(super) fn keep_files(plan: &Launch, prepared: &Prepared) -> Result<()> {
     let shared = match (shares_data, file.run.has_own_rows()) {
         (true, _) => {
             let extracts = if prepared.spec.is_users() { None } else { file.extracts()? };
-            data_files::pack(&file.node.inputs, extracts, &look_for(&file.run))?
+            data_files::pack(&file.node.inputs, extracts, &look)?
         }
         (false, false) => data_files::pack_settings(&file.node.inputs)?,
         (false, true) => None,

@@ -14,7 +14,7 @@ use crate::storage::log::LOG_NAME;
 use crate::storage::run_key;
 
 /// The key in a data directory. A new one stands for the `name` in the run's graph, if there is one.
-pub(super) fn identity_as(plan: &Launch, name: Option<&str>) -> Result<Identity> {
+pub(crate) fn identity_as(plan: &Launch, name: Option<&str>) -> Result<Identity> {
     let directory = &plan.directory;
     let run = &plan.file.run;
     let Some(graph) = &run.graph else {

@@ -72,11 +72,8 @@ impl LoadedNode {
         // A directory with a run file must have its ticket, also after a kill.
         let (guest, inviter) = guest(ticket.as_ref(), directory, file)?;
         keep_files(&plan, &prepared)?;
-        // The founders beside the key are those of the first run that had it.
-        let kept_file = directory.join("run.toml");
-        let founded_at = run_path
-            .as_ref()
-            .map(|path| if file.run.tickets_of.is_some() { &kept_file } else { path });
+        let founded_at = run_path.as_ref().map(|path| plan.founded_at(path));
+        let founded_at = founded_at.as_ref();
         let (run_key, founding) = match run_path.as_ref().zip(founded_at) {
             None => (None, None),
             Some((path, at)) => (run_key::take(path, &file.run)?, run_key::read_start(at)?),

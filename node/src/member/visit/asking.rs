@@ -17,7 +17,7 @@ use crate::console::Unreachable;
 use crate::member::directory::public_starts;
 use crate::net::{
     NO_HOLE, Network, NetworkConfig, NetworkEvent, REMEDIES, has_public_relays, network_limits,
-    peer_of, usable_here,
+    other_release, peer_of, usable_here,
 };
 use crate::storage::identity::Identity;
 
@@ -42,7 +42,7 @@ pub(super) fn visitor(identity: &Identity, config: NetworkConfig) -> Result<Netw
     Ok(Network::new(identity.to_keypair(), network_limits(config))?)
 }
 
-/// A visit to a node, the *host*, under an identity that is thrown away.
+/// A visit to a node, the *host*. A visitor usually has an identity that is thrown away.
 pub(crate) struct Visit {
     pub(super) network: Network,
     me: NodeId,
@@ -78,18 +78,29 @@ impl Visit {
         };
         let mut network = visitor(&identity, config)?;
         addresses.iter().for_each(|address| network.want_address(address.clone()));
-        let (host, addresses) = (addresses.iter().find_map(peer_of), addresses.to_vec());
-        Ok(Visit {
+        let host = addresses.iter().find_map(peer_of);
+        let visit = Visit::over(network, identity.node_id(), host);
+        Ok(Visit { guests, addresses: addresses.to_vec(), ..visit })
+    }
+
+    /// A visit over the network of the member `me`, which the host knows by its key.
+    pub(crate) fn over(network: Network, me: NodeId, host: Option<PeerId>) -> Visit {
+        Visit {
             network,
-            me: identity.node_id(),
-            guests,
-            addresses,
+            me,
+            guests: VecDeque::new(),
+            addresses: Vec::new(),
             host,
             patience: duration(DEADLINES.inviter),
             is_quiet: false,
             problem: None,
             news_at: Instant::now() + NEWS,
-        })
+        }
+    }
+
+    /// Ends the visit, but keeps its network.
+    pub(crate) fn into_network(self) -> Network {
+        self.network
     }
 
     /// Asks the host. If its run is by invitation, this shows the ticket.
@@ -196,6 +207,13 @@ impl Visit {
             match tokio::time::timeout_at(deadline.into(), self.network.next_event()).await {
                 Err(_) => return Err(self.unreachable()),
                 Ok(NetworkEvent::Connected { peer, .. }) => _ = self.host.get_or_insert(peer),
+                Ok(NetworkEvent::Identified { peer, agent, exchanges: false, .. })
+                    if self.host.is_none_or(|host| host == peer) =>
+                {
+                    if let Some(problem) = other_release(&agent) {
+                        bail!("the node that invites {problem}");
+                    }
+                }
                 Ok(NetworkEvent::NoHole { peer, .. }) if Some(peer) == self.host => {
                     if std::mem::replace(&mut has_failed, true) {
                         bail!(Unreachable(format!("{NO_HOLE}. {REMEDIES}")));

@@ -5,7 +5,6 @@ use std::collections::BTreeSet;
 use anyhow::{Context, Result, ensure};
 use libp2p::{Multiaddr, PeerId};
 use rumormill::protocol::message::{Part, Request, Response};
-use rumormill::run::manifest::Manifest;
 
 use super::asking::{ATTEMPTS_MAX, Visit};
 use crate::config::amount::Bytes;
@@ -28,8 +27,8 @@ fn question(part: Part, key: u64, offset: u64) -> Request {
 
 impl Visit {
     /// Fetches the base model of the host's run.
-    pub(crate) async fn download_base(&mut self, run: &Manifest) -> Result<Vec<u8>> {
-        let file = self.download(run, Part::Model, BASE_LEN_MAX).await?;
+    pub(crate) async fn download_base(&mut self) -> Result<Vec<u8>> {
+        let file = self.download(Part::Model, BASE_LEN_MAX).await?;
         file.context("the node that invites does not have the base model of its run")
     }
 
@@ -37,12 +36,7 @@ impl Visit {
     ///
     /// # Errors
     /// The host cannot be reached in time, or sends something else.
-    pub(crate) async fn download(
-        &mut self,
-        run: &Manifest,
-        part: Part,
-        len_max: u64,
-    ) -> Result<Option<Vec<u8>>> {
+    pub(crate) async fn download(&mut self, part: Part, len_max: u64) -> Result<Option<Vec<u8>>> {
         let first = self.ask(&question(part, 0, 0)).await?;
         let Response::Checkpoint { total, .. } = first else { return Ok(None) };
         if !(1..=len_max).contains(&total) {
@@ -55,7 +49,7 @@ impl Visit {
             say!("fetching {} from the run", Bytes(total as f64));
         }
         let mut helpers = BTreeSet::new();
-        if run.ruleset().shared_downloads && total > SHORT_LEN_MAX as u64 {
+        if total > SHORT_LEN_MAX as u64 {
             // With a ticket, a visitor may cost as much as a member.
             if let Some(pass) = self.pass() {
                 self.exchange(&pass).await?;

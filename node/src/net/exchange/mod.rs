@@ -48,7 +48,7 @@ use handler::{Handler, ToBehaviour};
 use outbox::Outbox;
 
 /// The protocol name that both ends negotiate. It changes whenever the framing changes.
-pub(super) const PROTOCOL: StreamProtocol = StreamProtocol::new("/rumormill/exchange/1");
+pub(super) const PROTOCOL: StreamProtocol = StreamProtocol::new("/rumormill/exchange/2");
 
 /// Two connections that both ends dialed within this time count as simultaneous. A guess: longer than two handshakes
 /// over a slow path.
