@@ -59,7 +59,7 @@ pub enum Rule {
     Median,
     /// MoNNA: momentum and nearest-neighbor averaging. Each origin is judged by its `n − 2f` nearest neighbors.
     Nna,
-    /// Nearest-neighbor mixing (Allouah et al. 2023). It differs from `Nna` only in runs of older protocols.
+    /// Nearest-neighbor mixing (Allouah et al. 2023). It differs from `Nna` only in logs of protocols 15 and 19.
     Nnm,
     /// The mean of each slot's values without the largest and smallest.
     TrimmedMean,

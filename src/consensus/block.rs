@@ -52,7 +52,7 @@ pub enum Control {
         /// The node's signature over run, height and its request.
         signature: Signature,
     },
-    /// A member leaves, and hands its vote to another one. Runs of version 15 have no such records.
+    /// A member leaves, and hands its vote to another one.
     Hand {
         /// The node.
         id: NodeId,

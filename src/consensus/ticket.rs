@@ -33,7 +33,7 @@ pub struct Ticket {
 pub struct Terms {
     /// Number of members that may join with it.
     pub uses: u16,
-    /// When it expires, in seconds since 1970. Runs of protocols 15 and 19 have no such tickets.
+    /// When it expires, in seconds since 1970.
     pub expires: Option<NonZeroU64>,
 }
 
@@ -55,7 +55,7 @@ impl Terms {
     }
 }
 
-/// Both are one number. So the terms of a lasting ticket have the bytes that released programs know.
+/// Both are one number. So the terms of a lasting ticket have the bytes that stored tickets have.
 impl Encode for Terms {
     fn encode<E: Encoder>(&self, encoder: &mut E) -> Result<(), EncodeError> {
         (self.expires.map_or(0, NonZeroU64::get) << 16 | u64::from(self.uses)).encode(encoder)

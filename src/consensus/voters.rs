@@ -16,7 +16,7 @@
 //! | a member that leaves for good | gives its vote up, or hands it to another member |
 //! | a member that lied or contradicted itself | loses its vote |
 //!
-//! All this follows from certified heights, so it is the same at every node. Runs of version 15 go on with other rules
+//! All this follows from certified heights, so it is the same at every node. Logs of protocol 15 are read with other rules
 //! ([`released`]).
 //!
 //! These spans count in the *run's time*. It advances with the median of the clocks of the last proposals, and never
@@ -68,9 +68,10 @@ pub struct VoteRule {
     /// Seconds that the first [`EARLY_VOTERS`] members of the roster work before they vote. Later ones need the whole trial, so a ticket
     /// that leaks later takes no run over. Zero turns this off.
     pub early: u64,
-    /// Whether a vote lasts when its member stops. In runs of version 15, it does not.
+    /// Whether a vote lasts when its member stops. In logs of protocol 15, it does not.
     pub lasts: bool,
     /// Whether a member can withdraw for a while. It does so by handing its vote to itself.
+    /// In logs of protocol 21 and older, it cannot.
     pub rests: bool,
     /// The most voters. Further members wait for a vote to become free.
     pub most: usize,
@@ -157,16 +158,16 @@ impl Voters {
     }
 
     /// Whether a member has a vote that it can give up, because another member can decide then.
-    pub fn may_leave(&self, origin: Origin, rule: VoteRule) -> bool {
+    pub fn may_leave(&self, origin: Origin) -> bool {
         let has_heir =
             || self.candidates.iter().any(|(member, work)| *member != origin && work.is_some());
-        self.is_elector(origin) && (self.electors.len() > 1 || (rule.lasts && has_heir()))
+        self.is_elector(origin) && (self.electors.len() > 1 || has_heir())
     }
 
     /// Whether a member can withdraw until it works again.
-    pub fn may_withdraw(&self, origin: Origin, rule: VoteRule) -> bool {
+    pub fn may_withdraw(&self, origin: Origin) -> bool {
         let works = self.candidates.get(&origin).is_some_and(Option::is_some);
-        rule.rests && if self.is_elector(origin) { self.may_leave(origin, rule) } else { works }
+        if self.is_elector(origin) { self.may_leave(origin) } else { works }
     }
 
     /// Whether a member has withdrawn, was away for too long, or has not begun to work. Nobody knows that of a stranger.

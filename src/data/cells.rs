@@ -168,7 +168,8 @@ pub(super) fn position(asked: &str, first: &StringRecord) -> Option<usize> {
         let mut found =
             (0..first.len()).filter(|index| !name.is_empty() && plain_name(&first[*index]) == name);
         // Two similar names could be exchanged.
-        found.next().filter(|_| found.next().is_none())
+        let place = found.next()?;
+        found.next().is_none().then_some(place)
     })
 }
 

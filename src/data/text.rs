@@ -257,7 +257,8 @@ impl TextColumns {
     ) -> Result<TextColumns, TextError> {
         let (below, header) =
             (sheet.sample(first), sheet.has_names.then_some(true).or(columns.header));
-        let usual = |names: &[&str]| named(first, names).next().filter(|_| header != Some(false));
+        let usual =
+            |names: &[&str]| if header == Some(false) { None } else { named(first, names).next() };
         let absent = |asked: &str, flag| TextError::Column {
             asked: asked.into(),
             found: first.iter().take(20).map(excerpt).collect(),

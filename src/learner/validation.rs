@@ -22,8 +22,6 @@ pub(super) struct Validation {
     rare: Vec<u32>,
     /// Number of training rows that stand in for them, if there are none.
     watched: usize,
-    /// Whether the reported rows come from the whole table, and not only from this member's shard.
-    is_common: bool,
     /// The rows whose loss this member reports.
     pub(super) reported: Vec<u32>,
     /// With own rows, a member reports its loss relative to this one.
@@ -55,7 +53,6 @@ impl Validation {
             all: all.into_iter().collect(),
             rare: Vec::new(),
             watched,
-            is_common: manifest.ruleset().common_validation,
             reported: Vec::new(),
             reference: manifest.has_own_rows().then(Reference::default),
         }
@@ -82,22 +79,19 @@ impl Validation {
         population: usize,
     ) -> Option<Arc<Vec<u32>>> {
         if self.all.is_empty() {
-            let shard = if self.is_common { None } else { rows.as_ref() };
-            let held = shard.map_or(population, |shard| shard.len());
-            let count = self.watched.min(held);
-            let row = |index: usize| shard.map_or(index as u32, |shard| shard[index]);
-            self.reported = (0..count).map(|index| row(index * held / count)).collect();
+            let count = self.watched.min(population);
+            self.reported = (0..count).map(|index| (index * population / count) as u32).collect();
             return rows;
         }
         let rows = rows.map_or_else(|| (0..population as u32).collect(), Arc::unwrap_or_clone);
-        let (mut taken, mut rest): (Vec<u32>, Vec<u32>) =
+        let (taken, mut rest): (Vec<u32>, Vec<u32>) =
             rows.into_iter().partition(|row| self.all.binary_search(row).is_ok());
         rest.extend(taken.iter().filter(|row| self.rare.binary_search(row).is_ok()));
         if rest.is_empty() {
             // A member needs a row to train on.
-            rest = std::mem::take(&mut taken);
+            rest = taken;
         }
-        self.reported = if self.is_common { self.all.clone() } else { taken };
+        self.reported = self.all.clone();
         Some(Arc::new(rest))
     }
 }
@@ -105,11 +99,10 @@ impl Validation {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::run::manifest::{PROTOCOL_VERSION, VERDICTS_VERSION};
 
     /// The reported rows of two members, each of which has half of 200 rows.
-    fn reported_by_two(version: u16, validation_rows: u32) -> [Vec<u32>; 2] {
-        let manifest = Manifest { version, validation_rows, guard: true, ..Manifest::template() };
+    fn reported_by_two(validation_rows: u32) -> [Vec<u32>; 2] {
+        let manifest = Manifest { validation_rows, guard: true, ..Manifest::template() };
         [0..100, 100..200].map(|shard| {
             let mut validation = Validation::new(&manifest, 200);
             validation.take_from(Some(Arc::new(shard.collect())), 200);
@@ -132,17 +125,8 @@ mod tests {
     #[test]
     fn members_with_different_shards_report_the_loss_of_the_same_rows() {
         for validation_rows in [0, 20] {
-            let [first, second] = reported_by_two(PROTOCOL_VERSION, validation_rows);
+            let [first, second] = reported_by_two(validation_rows);
             assert_eq!(first, second);
-        }
-    }
-
-    /// The losses after an update must be comparable with those before it.
-    #[test]
-    fn a_run_of_protocol_22_keeps_to_the_rows_of_each_shard() {
-        for validation_rows in [0, 20] {
-            let [first, second] = reported_by_two(VERDICTS_VERSION, validation_rows);
-            assert!(first.iter().all(|row| *row < 100) && second.iter().all(|row| *row >= 100));
         }
     }
 }

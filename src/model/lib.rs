@@ -3,7 +3,6 @@
 pub mod cross_validation;
 pub mod direction;
 pub mod hadamard;
-pub mod math;
 pub mod objective;
 pub mod params;
 pub mod safetensors;

@@ -104,10 +104,6 @@ pub struct Config {
     /// Whether all members share this machine, and none withholds records. With the sparse method, each then takes all steps of a
     /// round, and a round waits for all for [`Config::patience`].
     pub is_lockstep: bool,
-    /// Whether a member of the sparse method sends a late record's steps in the next round, and a script neither waits long nor loses its
-    /// lead. Without this, the node behaves like one of release 0.4.0. Only simulations switch it off.
-    #[default(true)]
-    pub keeps_late_steps: bool,
     /// How long a node that has certified the whole run waits for neighbors that have not. It waits equally long for
     /// members whose links were lost.
     #[default(Time::from_millis(10_000))]

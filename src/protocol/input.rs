@@ -86,7 +86,7 @@ pub enum Input {
     /// Give up this node's vote for good, if another member can take over, and measure nothing more. If a member is named, it
     /// gets the vote.
     Leave(Option<NodeId>),
-    /// Measure nothing more, and let this node's vote rest until it works again. Before protocol 22, it is given up for good.
+    /// Measure nothing more, and let this node's vote rest until it works again.
     Withdraw,
     /// Ask the voters to withdraw these tickets, and to remove these members.
     Revoke(Vec<Revocation>),

@@ -156,7 +156,7 @@ pub(super) trait Method {
 
     /// The steps of each member that have counted, by origin. `None` if this node does not know them.
     fn counted_steps(&self, node: Context<'_>) -> Option<Vec<u64>> {
-        node.deciding.state().credited_steps(&node.run.rules.manifest)
+        Some(node.deciding.state().credited_steps(&node.run.rules.manifest))
     }
 
     /// Whether a member's last records have begun to travel, and have not arrived within their rounds.

@@ -207,10 +207,7 @@ impl Protocol {
             Input::Revoke(revocations) => self.deciding.requests.revoke(revocations),
             Input::Follow(follows) => self.run.follows = follows,
             Input::Rest(time) => self.times.rests_until = Some(now + time),
-            Input::Withdraw => {
-                let to = self.manifest().vote_rule().rests.then_some(self.run.me);
-                return self.handle(Input::Leave(to), now, out);
-            }
+            Input::Withdraw => return self.handle(Input::Leave(Some(self.run.me)), now, out),
             Input::Leave(to) => {
                 self.tell(Notice::Input(Input::StopMeasuring), now, out);
                 self.deciding.requests.leave(to);

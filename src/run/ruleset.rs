@@ -1,59 +1,36 @@
-//! The rules in which runs differ. A run keeps the rules that it began with, so that its data open and verify in later releases.
+//! The rules in which the logs and data of earlier releases are read differently. A node trains
+//! only under [`Ruleset::PRESENT`].
 //!
 //! Code asks [`Manifest::ruleset`](super::manifest::Manifest::ruleset) for a rule by its name, and never for a version.
 
 use crate::aggregation::{Aggregator, Rule};
-use crate::model::math::Math;
 
 /// The rules of one version of the protocol.
 #[derive(Clone, Copy, Debug)]
 pub struct Ruleset {
-    /// Members can take [local steps](crate::subspace::pace).
-    pub local_steps: bool,
     /// A member that stops keeps its [vote](crate::consensus::voters).
     pub lasting_votes: bool,
     /// A member can withdraw, and its vote rests.
     pub resting_votes: bool,
     /// New members take the places of members that left.
     pub reused_places: bool,
-    /// Tickets can expire and be revoked, and a run by invitation answers no stranger.
-    pub revocation: bool,
-    /// The creator can begin a next run for the same tickets.
-    pub next_runs: bool,
-    /// Each training of a script gets a run of its own.
-    pub runs_per_training: bool,
-    /// Friends tell the creator how far they are, and a project can have empty folders.
-    pub stages: bool,
-    /// Nodes gossip their names, and the state has each member's [credit](super::credit).
+    /// The state has each member's [credit](super::credit).
     pub credits: bool,
-    /// Checkpoints and data have hashes of their pieces, so several nodes can send them.
-    pub shared_downloads: bool,
     /// A folder with a Delta log is read as that table. Otherwise, all its files are read.
     pub delta_tables: bool,
-    /// A program gets a seed for each of its steps.
-    pub step_seeds: bool,
     /// A regression begins at random weights.
     pub random_regression_base: bool,
-    /// The functions with which built-in models compute their losses.
-    pub math: Math,
     /// A round counts only if it has [references](crate::aggregation::quorum).
     pub references: bool,
     /// With own rows, the guard takes a model's loss anew after it has returned to it. Each member's loss is relative to its own
     /// best model, so the run's best model can look far worse later.
     pub loss_anew_after_rollback: bool,
-    /// With shards of one table, all members report the loss of the same rows. Otherwise, each
-    /// takes rows of its own shard.
-    pub common_validation: bool,
-    /// Dirichlet shards of a regression get ranges of its target. Otherwise, they differ only in size.
-    pub target_ranges: bool,
     /// A run ends with its untrained model only if the validation rows favor it by more than chance.
     pub untrained_model_needs_lead: bool,
     /// All steps of a member count as they were taken: in its record's weight, in the run's step and in its credit.
     pub steps_as_taken: bool,
     /// With SPSA, a run waits for slow and distant members within bounds, and credits whole records.
     pub awaited_members: bool,
-    /// With SPSA, the voters [sign the final model](crate::consensus::result), so that a late member needs no history.
-    pub signed_results: bool,
     /// With SPSA, [momenta in the weights' space](crate::spsa::monna) weigh the members, where they fit.
     pub momenta: bool,
     /// With SPSA, only the most senior members vote, as many as a [committee](crate::spsa::committee) has.
@@ -93,8 +70,6 @@ pub struct SubspaceRuleset {
 pub struct SparseRuleset {
     /// Logs and history have each height's verdict, and [the judge](crate::sparse::judge) makes it.
     pub stored_verdicts: bool,
-    /// Scripts state how far their loss has fallen, and a hash of their seeds.
-    pub stated_gains: bool,
     /// A script that leads the run is not named if its record opposes those of slower scripts.
     pub excused_leads: bool,
 }
@@ -102,28 +77,17 @@ pub struct SparseRuleset {
 impl Ruleset {
     /// The rules of new runs.
     pub const PRESENT: Ruleset = Ruleset {
-        local_steps: true,
         lasting_votes: true,
         resting_votes: true,
         reused_places: true,
-        revocation: true,
-        next_runs: true,
-        runs_per_training: true,
-        stages: true,
         credits: true,
-        shared_downloads: true,
         delta_tables: true,
-        step_seeds: true,
         random_regression_base: false,
-        math: Math::Portable,
         references: true,
         loss_anew_after_rollback: true,
-        common_validation: true,
-        target_ranges: true,
         untrained_model_needs_lead: true,
         steps_as_taken: true,
         awaited_members: true,
-        signed_results: true,
         momenta: true,
         capped_voters: true,
         numbered_columns: true,
@@ -137,6 +101,6 @@ impl Ruleset {
             awaited_arrivals: true,
             noise_tolerance: true,
         },
-        sparse: SparseRuleset { stored_verdicts: true, stated_gains: true, excused_leads: true },
+        sparse: SparseRuleset { stored_verdicts: true, excused_leads: true },
     };
 }

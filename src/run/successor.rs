@@ -109,7 +109,8 @@ mod tests {
 
     #[test]
     fn a_successor_keeps_the_rate_and_the_validation_rows_but_draws_new_directions() {
-        let (first, next) = (Manifest::template(), successor(120));
+        let first = Manifest::template();
+        let next = successor(120);
         assert_eq!(next.first_learning_rate(), 2.0);
         assert_eq!(next.original_learning_rate(), first.first_learning_rate());
         assert_eq!(next.lasting_draws(), first.draws());

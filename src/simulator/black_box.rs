@@ -178,7 +178,7 @@ pub struct Trial {
     /// How many times slower the second member is.
     #[arg(long, default_value_t = 1)]
     pub slower: u16,
-    /// Keep the width of probes at sigma, as runs of protocol 22 do.
+    /// Keep the width of probes at sigma, as runs with a fixed learning rate do.
     #[arg(long)]
     pub fixed_width: bool,
 }

@@ -8,7 +8,7 @@ use rumormill::model::objective::SCRIPT;
 use rumormill::model::params::State;
 use rumormill::protocol::Config;
 use rumormill::run::attendance::MemberAttendance;
-use rumormill::run::manifest::{DataMode, HARDENED_VERSION, Manifest, REFERENCES_VERSION};
+use rumormill::run::manifest::{DataMode, Manifest};
 use rumormill::sparse::fit::Fit;
 use rumormill::sparse::judge::COMPARED_MIN;
 use rumormill::sparse::settings::Sparse;
@@ -52,10 +52,6 @@ pub struct Variation {
     pub presence: Option<Presence>,
     /// No member is bad, and all but the first take this many times as long. The reference is the first alone.
     pub slow_friends: Option<u16>,
-    /// Whether the run has the rules of protocol 20, whose medians are those of the members that have sent.
-    pub no_references: bool,
-    /// Whether it has the rules of release 0.4.0, and its nodes behave like those.
-    pub is_like_0_4: bool,
     /// The fitted numbers.
     #[default(Fit::of_scripts())]
     pub fit: Fit,
@@ -78,7 +74,6 @@ pub struct Evening {
     /// The time of the steps of all honest members but the first, in hundredths of the usual one.
     friends_pace: u64,
     latency: Time,
-    is_like_0_4: bool,
 }
 
 /// How an evening has ended.
@@ -164,15 +159,11 @@ impl Evening {
         let (task, first) =
             (Clusters::new(seed, Size::SMALL), 0..if do_all_vote { members } else { 1 });
         let mut manifest = manifest_of(seed, &task.base, STEPS, first, given.fit);
-        let (group, overlap) =
-            (pick(rng, &[None, Some(4), Some(32)]), !given.no_overlap && !given.no_references);
+        let group = pick(rng, &[None, Some(4), Some(32)]);
+        let overlap = !given.no_overlap;
         let orthogonalize = given.orthogonalize;
         manifest.sparse =
             manifest.sparse.map(|own| Sparse { group, overlap, orthogonalize, ..own });
-        if given.no_references || given.is_like_0_4 {
-            manifest.version =
-                if given.no_references { HARDENED_VERSION } else { REFERENCES_VERSION };
-        }
         let presence = pick(rng, Presence::value_variants());
         Evening {
             seed,
@@ -183,7 +174,6 @@ impl Evening {
                 .unwrap_or(presence),
             conducts,
             do_all_vote,
-            is_like_0_4: given.is_like_0_4,
             pace: if turns { pick(rng, &[5, 100, 115, 1000]) } else { 100 },
             friends_pace: 100 * u64::from(given.slow_friends.unwrap_or(1)),
             latency: Time::from_millis(pick(rng, &[1, 10])),
@@ -209,11 +199,7 @@ impl Evening {
         let (members, manifest) = (self.conducts.len(), &self.manifest);
         let is_honest = |node: &usize| self.conducts[*node].defect.is_none();
         let honest = Vec::from_iter((0..members).filter(is_honest));
-        let config = |node: usize| Config {
-            clock_seed: [node as u8 + 1; 32],
-            keeps_late_steps: !self.is_like_0_4,
-            ..Config::default()
-        };
+        let config = |node: usize| Config { clock_seed: [node as u8 + 1; 32], ..Config::default() };
         let edges = (0..members).flat_map(|a| (0..a).map(move |b| (b, a))).collect();
         let link = LinkModel { latency: self.latency, ..LinkModel::default() };
         let scripts =

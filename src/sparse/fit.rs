@@ -1,7 +1,8 @@
 //! The numbers of the sparse method that were fitted to measurements.
 //!
 //! Plans and weights follow from them, and are hashed into the chain. So they are settings of a run, and a better fit is no new
-//! protocol. The defaults never change: they are what a manifest means that leaves a number out. New runs name the numbers that differ.
+//! protocol. The defaults are the numbers of a built-in model on one table. Other kinds of runs name
+//! those that differ. A default cannot change, because stored manifests leave it out.
 
 use std::ops::RangeInclusive;
 
@@ -11,8 +12,7 @@ use serde::{Deserialize, Serialize, Serializer};
 /// Declares [`Fit`]. Each field has its default and its range.
 macro_rules! fit {
     ($($(#[$doc:meta])* $name:ident: $type:ty = $default:expr, $range:expr;)*) => {
-        /// The fitted numbers of a run. In `run.toml`, they are the table `sparse.fit`. The defaults are those of the protocol
-        /// that first had them.
+        /// The fitted numbers of a run. In `run.toml`, they are the table `sparse.fit`.
         #[derive(Clone, Copy, Debug, PartialEq, Deserialize)]
         #[serde(default, deny_unknown_fields)]
         pub struct Fit {
@@ -37,6 +37,11 @@ macro_rules! fit {
         }
 
         impl Fit {
+            /// These numbers, with those of `usual` in the place of defaults.
+            pub(crate) fn or(self, usual: Fit) -> Fit {
+                Fit { $($name: if self.$name == $default { usual.$name } else { self.$name },)* }
+            }
+
             /// Each number with its key in the manifest, and its range.
             pub fn ranges(&self) -> Vec<(&'static str, f64, RangeInclusive<f64>)> {
                 vec![$((concat!("sparse.fit.", stringify!($name)), self.$name.into(), $range),)*]
@@ -121,7 +126,7 @@ fit! {
     trust_gap: f64 = 0.0, 0.0..=2.0;
     /// And by this much, divided by the root of a fragment's parameters. The cosines of small fragments differ by chance.
     trust_noise: f64 = 0.0, 0.0..=1000.0;
-    /// Only protocol 21: with 1, a member has a trust for each fragment. With 0, it has one for all.
+    /// Only for logs of protocol 21: with 1, a member has a trust for each fragment. With 0, it has one for all.
     fragment_trust: u8 = 1, 0.0..=1.0;
     /// A record with less than this part of the median norm stands for less than a whole member. So it does not dilute the others.
     whole_norm: f64 = 0.5, 0.001..=1.0;
@@ -153,7 +158,7 @@ fit! {
     accepted_cosine: f64 = 0.15, -1.0..=1.0;
     /// Until then, it is left out while that cosine is below this.
     opposed_cosine: f64 = -0.1, -1.0..=1.0;
-    /// Only protocol 21: it counts again when that cosine has risen to this. In later runs, it must be accepted.
+    /// Only for logs of protocol 21: it counts again when that cosine has risen to this.
     returning_cosine: f64 = 0.1, -1.0..=1.0;
     /// It is accepted, too, when its mean cosine in the output layer's bias falls to this. Then it has other classes.
     other_classes_cosine: f64 = -0.45, -1.0..=1.0;
@@ -171,14 +176,25 @@ impl Fit {
         self.other_classes_clip > 0.0
     }
 
-    /// The keys that are set here, and that only the judge of protocol 21 reads.
-    pub fn retired_keys(&self) -> Vec<&'static str> {
-        let usual = Fit::default();
-        let keys = [
-            ("fragment_trust", self.fragment_trust != usual.fragment_trust),
-            ("returning_cosine", self.returning_cosine != usual.returning_cosine),
-        ];
-        keys.into_iter().filter_map(|(key, is_set)| is_set.then_some(key)).collect()
+    /// The numbers of a new run of sites with own files, whose AdamW has this large epsilon.
+    pub fn of_sites(adam_epsilon: f64) -> Fit {
+        Fit {
+            adam_epsilon,
+            adam_momentum: 0.0,
+            weight_decay: 0.0,
+            outer_gain_max: 30.0,
+            // A lengthened residual would carry a member far from the agreed model.
+            own_part: 0.0,
+            own_files_rounds_min: 200,
+            // Honest records differ in norm, and those of sites with rare classes are the longest.
+            median_clip: 1.5,
+            exact_shares: 1,
+            trust_gap: 0.3,
+            // A record is as long as its site is large, and no site can have a wrong learning rate.
+            accident_norm: 1e9,
+            long_norm: 1e9,
+            ..Fit::default()
+        }
     }
 
     /// The numbers of a new run of scripts that train on while records travel. Their rounds are as

@@ -57,8 +57,8 @@ mod tests {
             let kept = Retention::new(&Fit::of_scripts(), overshoot, group_log2);
             let found = [kept.decay, kept.own_part].map(|part| (100.0 * part).round());
             assert_eq!(found, percents, "{case}");
-            let released = Retention::new(&Fit::default(), overshoot, group_log2);
-            assert_eq!(released, Retention { decay: 0.97, own_part: 0.8 }, "{case}");
+            let usual = Retention::new(&Fit::default(), overshoot, group_log2);
+            assert_eq!(usual, Retention { decay: 0.97, own_part: 0.8 }, "{case}");
         }
     }
 }

@@ -384,7 +384,7 @@ mod tests {
     #[test]
     fn in_older_runs_assignments_that_are_compared_begin_with_common_slots() {
         let manifest = Manifest {
-            version: crate::run::manifest::OLDEST_VERSION,
+            version: 15,
             subspace: Subspace {
                 slots_per_round: 512,
                 selection: Rule::Nnm,

@@ -8,8 +8,6 @@ pub(crate) mod interface;
 #[path = "../fixtures/released/0.8.0/library.rs"]
 mod library;
 pub(crate) mod manifests;
-mod protocol_20;
-pub(crate) mod protocol_21;
-mod protocol_23;
-mod protocol_25;
 pub(crate) mod released;
+mod stored;
+mod upgrade;

@@ -9,7 +9,7 @@ use rumormill_node::study::simulated::Network;
 use rumormill_simulator::link::LinkModel;
 use rumormill_simulator::network::RowCache;
 
-use super::spsa::{by_released_rules, finished, plan};
+use super::spsa::{finished, plan};
 use crate::support::{Home, text};
 
 /// Records come in one piece, as those of a linear head do.
@@ -48,8 +48,6 @@ fn the_probes_of_a_member_that_is_five_times_slower_count() {
     let network = finished(&plan(&flags), slower(5));
     let [counted, busy] = counted_and_busy(&network, 3);
     assert!(counted > 0.8 && busy > 0.8 && share(&network, 3) > 0.15, "{counted} {busy}");
-    let [before, _] = counted_and_busy(&finished(&by_released_rules(&flags), slower(5)), 3);
-    assert!(before < 0.8, "{before}");
 }
 
 #[test]
@@ -63,8 +61,6 @@ fn the_rounds_of_a_distant_member_count() {
     let network = finished(&plan(flags), far);
     let [counted, busy] = counted_and_busy(&network, 3);
     assert!(counted > 0.9 && busy > 0.8 && share(&network, 3) > 0.9, "{counted} {busy}");
-    let [before, _] = counted_and_busy(&finished(&by_released_rules(flags), far), 3);
-    assert!(before < 0.5, "{before}");
 }
 
 #[test]
@@ -87,9 +83,8 @@ fn private_rows_count_alike_although_the_others_have_full_caches_and_faster_mach
         }
     };
     let flags = format!("{WHOLE} --nodes 3 --shards iid");
-    let now = share(&finished(&plan(&flags), unlike), 2);
-    let before = share(&finished(&by_released_rules(&flags), unlike), 2);
-    assert!(now > 0.9 && before < 0.2, "{now} {before}");
+    let share = share(&finished(&plan(&flags), unlike), 2);
+    assert!(share > 0.9, "{share}");
 }
 
 #[test]
@@ -130,7 +125,9 @@ fn with_and_without_balance(home: &Home, flags: &str) -> [Evaluation; 2] {
     let [train, test] = ["train.csv", "test.csv"].map(|name| home.path(name));
     let flags =
         format!("--nodes 4 --rounds 400 --data {} --test {} {flags}", text(&train), text(&test));
-    [plan(&flags), by_released_rules(&flags)].map(|plan| {
+    let mut unbalanced = plan(&flags);
+    unbalanced.prepared.manifest.balance = None;
+    [plan(&flags), unbalanced].map(|plan| {
         let network = finished(&plan, |_| ());
         let objective = &network.trainer.subject().objective;
         objective.quality(network.trainer.state(0), Split::Test, &mut Scratch::default())

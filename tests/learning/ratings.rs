@@ -12,7 +12,7 @@ use rumormill_node::LocalPlan;
 use rumormill_node::study::simulated::{Network, network};
 use rumormill_simulator::network::Action;
 
-use super::spsa::{accuracy, by_released_rules, finished, plan};
+use super::spsa::{accuracy, finished, plan};
 use crate::support::Home;
 
 const FORTY: &str = "--nodes 40 --family ring --shards iid --probes 96 --seed 31";
@@ -82,8 +82,6 @@ fn a_verdict_against_many_liars_causes_no_rollback() {
 #[ignore = "longer: takes a few seconds"]
 fn liars_that_behave_while_they_are_left_out_do_not_get_back_in() {
     let flags = |seed: u64| format!("{SEVEN} --probes 96 --seed {seed} --faulty 2:relapse");
-    let rounds = left_out(&finished(&by_released_rules(&flags(6)), |_| ()));
-    assert!(rounds[..5] == [0; 5] && rounds[5..].iter().all(|rounds| *rounds > 160), "{rounds:?}");
     // When they are first found differs by some heights from run to run.
     let runs = [4, 5, 6, 7].map(|seed| left_out(&finished(&with_ratings(&flags(seed)), |_| ())));
     let mean = |member: usize| runs.iter().map(|rounds| rounds[member]).sum::<u64>() / 4;
@@ -104,9 +102,6 @@ fn honest_members_count_although_tiny_shards_disagree_at_the_optimum() {
             .sum()
     };
     let most = 5 * 400 / 100;
-    for seed in [6, 8] {
-        assert!(lost(by_released_rules, seed) <= most, "{seed}");
-    }
     for rules in [with_ratings, plan] {
         let rounds = Vec::from_iter((4..10).map(|seed| lost(rules, seed)));
         assert!(rounds.iter().sum::<u64>() <= 6 * most, "{rounds:?}");

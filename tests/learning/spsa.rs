@@ -9,7 +9,6 @@ use rumormill::model::objective::{
 };
 use rumormill::model::params::{End, State};
 use rumormill::protocol::Entry;
-use rumormill::run::manifest::RATINGS_VERSION;
 use rumormill_node::LocalPlan;
 use rumormill_node::study::simulated::{Network, id, network};
 use rumormill_simulator::network::Action;
@@ -23,15 +22,6 @@ const LINEAR: &str = "--model softmax --batch 64";
 pub(super) fn plan(flags: &str) -> LocalPlan {
     let words = Vec::from_iter(format!("--method spsa {flags}").split(' ').map(String::from));
     LocalPlan::from_flags(&words, id, &[]).expect(flags)
-}
-
-/// The same plan with the rules of release 0.7.0.
-pub(super) fn by_released_rules(flags: &str) -> LocalPlan {
-    let mut plan = plan(flags);
-    plan.prepared.manifest.version = RATINGS_VERSION;
-    plan.prepared.manifest.balance = None;
-    plan.prepared.manifest.spsa.as_mut().unwrap().committee = false;
-    plan
 }
 
 /// Runs a plan after a `change` of its network. The honest nodes must end with one model.

@@ -102,7 +102,7 @@ const RUN_COMMENTS: &[(&str, &str)] = &[
     ),
     ("window", "Number of rounds that the aggregation rule looks at."),
     ("beta_permille", "Momentum factor of the aggregation window, in 1/1000."),
-    ("parameters", "Number of the model's parameters. Without it, the defense keeps no momenta."),
+    ("parameters", "Number of the model's parameters. With 0, the defense keeps no momenta."),
     ("faulty", "Faulty members to tolerate. Default: the maximum, f of 3f + 1 members."),
     (
         "founders",

@@ -242,7 +242,7 @@ impl Daemon {
         self.peers.links.insert(node, peer);
         self.peers.seek_soon();
         self.feed(Input::Connected(node))?;
-        self.presence.on_present(&self.protocol, &mut self.network, &self.names, node);
+        self.presence.on_present(&mut self.network, &self.names, node);
         self.names.meet(&node);
         self.save_links();
         Ok(())

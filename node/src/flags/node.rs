@@ -1,6 +1,6 @@
 //! The flags for a node's own settings. Their help is the doc comments of these settings.
 //!
-//! Hidden flags are for keys that only `run.toml` usually has.
+//! Settings without a flag are only keys of `run.toml`.
 
 use clap::ArgAction;
 use libp2p::Multiaddr;
@@ -32,8 +32,6 @@ flags! {
         format: Option<DataFormat>,
         #[arg(long, value_name = "PATH", env = "RUMORMILL_WEIGHTS", help = Inputs::help("weights"))]
         weights: Option<String>,
-        #[arg(long, hide = true, help = Inputs::help("base"))]
-        base: Option<String>,
         #[arg(long, value_name = "DEVICE", help = Inputs::help("device"))]
         device: Option<Device>,
         #[arg(long, value_name = "REWARD|COMMAND", help = Inputs::help("reward"))]
@@ -81,28 +79,16 @@ flags! {
     struct ParticipationFlags for Participation {
         #[arg(long, value_name = "ADDRESS", env = "RUMORMILL_LISTEN", value_delimiter = ',', value_parser = address::parse_listen, help = Participation::help("listen"))]
         listen: Vec<Multiaddr>,
-        #[arg(long, hide = true, value_parser = address::parse, help = Participation::help("peers"))]
-        peers: Vec<Multiaddr>,
-        #[arg(long, hide = true, value_parser = address::parse, help = Participation::help("relays"))]
-        relays: Vec<Multiaddr>,
-        #[arg(long, hide = true, action = ArgAction::Set, help = Participation::help("mdns"))]
-        mdns: bool,
-        #[arg(long, hide = true, action = ArgAction::Set, help = Participation::help("kad"))]
-        kad: bool,
         #[arg(long, hide = true, action = ArgAction::Set, help = Participation::help("nat"))]
         nat: bool,
         #[arg(long, value_name = "BOOL", hide_possible_values = true, help = Participation::help("upnp"))]
         upnp: Option<bool>,
-        #[arg(long, hide = true, help = Participation::help("neighbors"))]
-        neighbors: usize,
         #[arg(long, help = Participation::help("gradient"))]
         gradient: GradientChoice,
         #[arg(long = "edge-rate", value_name = "RATE", help = Participation::help("edge_rate_per_s"))]
         edge_rate_per_s: f64,
         #[arg(long = "gradient-rate", value_name = "RATE", help = Participation::help("gradient_rate_per_s"))]
         gradient_rate_per_s: f64,
-        #[arg(long, hide = true, help = Participation::help("checkpoint_s"))]
-        checkpoint_s: f64,
         #[arg(long, value_name = "WAY", help = Participation::help("catch_up"))]
         catch_up: CatchUp,
         #[arg(long, value_name = "HEIGHTS", help = Participation::help("retain_heights"))]

@@ -6,13 +6,14 @@ use std::sync::Arc;
 use anyhow::{Context, Result, anyhow, bail};
 use rumormill::data::Dataset;
 use rumormill::data::shard::Shards;
-use rumormill::model::objective::{ModelSpec, Objective, TableModel};
+use rumormill::model::objective::{ModelSpec, Objective};
 use rumormill::model::params::State;
 use rumormill::run::manifest::DataMode;
 
 use crate::config::busy::busy;
 use crate::config::run_file::RunFile;
 use crate::prepare::prepared::{Loaded, Prepared, model};
+use crate::prepare::released;
 use crate::prepare::task::TrainingTask;
 
 impl RunFile {
@@ -23,12 +24,8 @@ impl RunFile {
     pub fn model(&self, dataset: &Arc<Dataset>) -> Result<(Arc<dyn Objective>, State)> {
         let spec = self.run.model.parse()?;
         let inputs = &self.node.inputs;
-        let (objective, mut base) =
-            model(&spec, dataset, self.run.seed, self.run.ruleset().math, inputs)?;
-        if self.run.ruleset().random_regression_base && matches!(spec, ModelSpec::Regression { .. })
-        {
-            let parameters =
-                TableModel::new(&spec, Arc::clone(dataset))?.glorot_base(self.run.seed);
+        let (objective, mut base) = model(&spec, dataset, self.run.seed, inputs)?;
+        if let Some(parameters) = released::base(&self.run, &spec, dataset)? {
             base = State::from_base(objective.tensors(), parameters)?;
         }
         base.shrink_first(self.run.base_halvings);

@@ -30,11 +30,10 @@ const FULL_TUNING_RATE: f64 = 1e-4;
 const ADAPTER_RATE: f64 = 2e-3;
 
 /// AdamW's epsilon at sites with own files, and the factor of the usual learning rate for each unit of it. A regression's last layer
-/// starts small, and so do its gradients. These were fitted to `rumormill-lab learn --sites`, like the settings below.
+/// starts small, and so do its gradients. These were fitted to `rumormill-lab learn --sites`, like [`Fit::of_sites`].
 const CLASSES_EPSILON: f64 = 1.0;
 const TARGETS_EPSILON: f64 = 0.3;
 const RATE_PER_EPSILON: f64 = 15.0;
-const SITES_TRUST_GAP: f64 = 0.3;
 
 /// Such sites adjust their logits only in part. In full, that would hide what a site's columns say about its classes. Without it, MoNNA's
 /// clipping would let the classes of small sites count as much as those of large ones.
@@ -172,23 +171,7 @@ pub(super) fn for_sites(manifest: &mut Manifest) {
     manifest.step_24 =
         (f64::from(manifest.step_24) * RATE_PER_EPSILON * adam_epsilon).round() as u32;
     sparse.orthogonalize = false;
-    sparse.fit = Fit {
-        adam_epsilon,
-        adam_momentum: 0.0,
-        weight_decay: 0.0,
-        outer_gain_max: 30.0,
-        // A lengthened residual would carry a member far from the agreed model.
-        own_part: 0.0,
-        own_files_rounds_min: 200,
-        // Honest records differ in norm, and those of sites with rare classes are the longest.
-        median_clip: 1.5,
-        exact_shares: 1,
-        trust_gap: SITES_TRUST_GAP,
-        // A record is now as long as its site is large, and no site can have a wrong learning rate.
-        accident_norm: 1e9,
-        long_norm: 1e9,
-        ..sparse.fit
-    };
+    sparse.fit = Fit::of_sites(adam_epsilon);
 }
 
 /// Keeps sites with other classes in a run, unless members report [harm](rumormill::sparse::harm).

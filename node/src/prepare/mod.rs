@@ -2,7 +2,8 @@
 //!
 //! Both give a [`Prepared`](prepared::Prepared). Each kind of model has a file: `black_box`, `language`, `loss`,
 //! `program` and `script`. `defaults`, `method`, `spsa` and `costly` choose what a description leaves open.
-//! `successor` makes a run that goes on from another one.
+//! `successor` makes a run that goes on from another one. `released` has the ways in which earlier
+//! releases have read data.
 
 mod black_box;
 mod costly;
@@ -18,6 +19,7 @@ mod new_run;
 pub mod own_rows;
 pub mod prepared;
 pub(crate) mod program;
+pub(crate) mod released;
 pub(crate) mod run_data;
 pub(crate) mod script;
 mod spsa;

@@ -10,7 +10,6 @@ use rumormill::base::progress;
 use rumormill::data::schema::Schema;
 use rumormill::data::shard::Shards;
 use rumormill::model::direction::{PAGE_SLOTS, different_slots, usual_slots};
-use rumormill::model::math::Math;
 use rumormill::model::objective::{ModelSpec, Objective, Split};
 use rumormill::model::params::State;
 use rumormill::run::continuation::Continuation;
@@ -367,9 +366,8 @@ impl RunDescription {
         let (mut spec, trial_score) =
             busy("choosing a model", || defaults::model(self, named, &dataset, schema, choice));
         language::fit_tokens(&mut spec, &self.inputs, &dataset)?;
-        let (objective, mut base) = busy("preparing model and data", || {
-            model(&spec, &dataset, self.seed(), Math::Portable, &self.inputs)
-        })?;
+        let (objective, mut base) =
+            busy("preparing model and data", || model(&spec, &dataset, self.seed(), &self.inputs))?;
         language::check_tokenizer(&*objective)?;
         language::complete(&mut spec, &*objective);
         if let Some(earlier) = &earlier {

@@ -170,7 +170,7 @@ impl Prepared {
             inputs.source(&self.spec).load_own(schema, &look)
         })?);
         let (objective, _) = busy("preparing model and data", || {
-            model(&self.spec, &dataset, self.manifest.seed, self.manifest.ruleset().math, inputs)
+            model(&self.spec, &dataset, self.manifest.seed, inputs)
         })?;
         let task = TrainingTask {
             threads: self.task.threads,

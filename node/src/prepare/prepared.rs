@@ -6,7 +6,6 @@ use std::time::Instant;
 use anyhow::{Context, Result, bail};
 use rumormill::data::Dataset;
 use rumormill::data::shard::{Shards, strata};
-use rumormill::model::math::Math;
 use rumormill::model::objective::device::Device;
 use rumormill::model::objective::{Evaluation, ModelSpec, Objective, Scratch, Split, TableModel};
 use rumormill::model::params::State;
@@ -96,8 +95,7 @@ impl Prepared {
         match self.task.objective().ok().and_then(|objective| objective.training_rows()) {
             // Running text has no classes.
             Some(rows) => vec![0; rows],
-            None if self.manifest.ruleset().target_ranges => strata(&self.dataset.train),
-            None => self.dataset.train.labels.clone(),
+            None => strata(&self.dataset.train),
         }
     }
 
@@ -224,7 +222,6 @@ pub(super) fn model(
     spec: &ModelSpec,
     dataset: &Arc<Dataset>,
     seed: u64,
-    math: Math,
     inputs: &Inputs,
 ) -> Result<(Arc<dyn Objective>, State)> {
     let device = inputs.device.unwrap_or_default();
@@ -233,7 +230,7 @@ pub(super) fn model(
         _ if device != Device::Cpu => {
             bail!("--device is {device}, but only language models (--weights) run there")
         }
-        _ => Arc::new(TableModel::new(spec, Arc::clone(dataset))?.with_math(math)),
+        _ => Arc::new(TableModel::new(spec, Arc::clone(dataset))?),
     };
     let base = State::from_base(objective.tensors(), objective.base(seed))
         .context("the base model cannot be represented")?;

@@ -1,4 +1,4 @@
-//! Loads the data of an existing run. A run keeps the dataset with which it began, although earlier releases read some files differently.
+//! Loads the data of an existing run.
 
 use std::path::Path;
 
@@ -6,13 +6,12 @@ use anyhow::{Context, Result, ensure};
 use rumormill::data::Dataset;
 use rumormill::data::cells::{Hints, canonical};
 use rumormill::data::extract::Extracts;
-use rumormill::data::file::Found;
-use rumormill::data::kind::DecimalMark;
 use rumormill::data::source::{DataFormat, DataSource};
 
 use crate::config::busy::busy;
-use crate::config::look::{look_for, look_past_delta_log};
+use crate::config::look::look;
 use crate::config::run_file::RunFile;
+use crate::prepare::released::{self, Reading};
 
 /// A node's data are not those of its run.
 #[derive(Debug, thiserror::Error)]
@@ -24,21 +23,6 @@ pub(crate) struct OtherData {
     pub(super) data: String,
     pub(super) found: String,
     pub(super) run: String,
-}
-
-/// A way to read a run's files.
-#[derive(Clone)]
-pub(super) struct Reading {
-    source: DataSource,
-    look: fn(&Path) -> std::io::Result<Found>,
-}
-
-/// Tells the user that a run reads its folders as release 0.4.0 did.
-pub(crate) fn warn_of_one_table() {
-    tracing::warn!(
-        "this run reads its folder of data as the release that made it did: test splits are trained on, and a Delta table may have \
-         other rows and labels than its log says; `rumormill init` and `rumormill local` make runs that read it right"
-    );
 }
 
 impl RunFile {
@@ -90,44 +74,18 @@ impl RunFile {
 
     /// Loads the dataset whose hash the manifest has. Also returns the reading that gives it.
     pub(super) fn read_data(&self) -> Result<(Dataset, Reading)> {
-        let mut source = self.node.inputs.source(&self.run.model.parse()?);
-        source.columns.prefers_names = !self.run.ruleset().numbered_columns;
-        source.columns.is_literal = !self.run.ruleset().mended_tables;
-        let present = Reading { source, look: look_for(&self.run) };
-        self.read_checked(present.clone()).or_else(|error| {
-            // A run that continues an earlier one has newer rules than its rows.
-            let mut literal = present.clone();
-            literal.source.columns.is_literal = true;
-            let mut named = literal.clone();
-            named.source.columns.prefers_names = true;
-            let is_other = self.run.continues.is_some() && self.run.schema.is_none();
-            let others = self.earlier_readings(&named, &error);
-            let mut earlier =
-                is_other.then_some([literal, named]).into_iter().flatten().chain(others);
+        let source = self.node.inputs.source(&self.run.model.parse()?);
+        let first = released::own_reading(&self.run, Reading { source, look });
+        self.read_checked(first.clone()).or_else(|error| {
+            let mut others =
+                released::other_readings(self, first, error.is::<OtherData>()).into_iter();
             let (dataset, reading) =
-                earlier.find_map(|reading| self.read_checked(reading).ok()).ok_or(error)?;
+                others.find_map(|reading| self.read_checked(reading).ok()).ok_or(error)?;
             if reading.source.columns.is_one_table {
-                warn_of_one_table();
+                released::warn_of_one_table();
             }
             Ok((dataset, reading))
         })
-    }
-
-    /// The readings of earlier releases that may succeed where the `present` one has this `error`.
-    fn earlier_readings(&self, present: &Reading, error: &anyhow::Error) -> Vec<Reading> {
-        let mut reading = present.clone();
-        if self.run.schema.is_some() {
-            Vec::new()
-        } else if self.node.inputs.has_folder() {
-            reading.source.columns.is_one_table = true;
-            vec![reading.clone(), Reading { look: look_past_delta_log, ..reading }]
-        } else if !error.is::<OtherData>() && present.source.columns.decimal.is_none() {
-            // Release 0.1.0 took a point for a decimal one where this program asks.
-            reading.source.columns.decimal = Some(DecimalMark::Point);
-            vec![reading]
-        } else {
-            Vec::new()
-        }
     }
 
     /// With own rows, the manifest has no hash to compare with.

@@ -7,7 +7,7 @@ use anyhow::Result;
 use rumormill::model::objective::ModelSpec;
 use rumormill::run::continuation::Continuation;
 use rumormill::run::failure::Baseline;
-use rumormill::run::manifest::{Admission, Founders, MOMENTA_VERSION, Manifest, early_s};
+use rumormill::run::manifest::{Admission, Founders, Manifest, early_s};
 use rumormill::sparse::settings::ENDLESS_STEPS;
 
 use crate::console::{refuse_if, span};
@@ -65,7 +65,7 @@ impl RunDescription {
     fn next_admission(&self, predecessor: &Predecessor, founders: &Founders) -> Admission {
         let old = &predecessor.file.run;
         // Up to 0.8.0, a run was open without anybody having chosen that.
-        let was_opened = old.admission == Admission::Open && old.version > MOMENTA_VERSION;
+        let was_opened = old.admission == Admission::Open && !old.is_of_earlier_release();
         match (self.admission, founders) {
             // Without a key, there are no tickets.
             _ if predecessor.next_key.is_none() => Admission::Closed,

@@ -31,8 +31,6 @@ pub struct ProgramObjective {
     session: Option<Arc<Session>>,
     /// Maximum number of rows in a question.
     batch: usize,
-    /// Whether the same rows get other random numbers in each step. In runs of release 0.2.0, they do not.
-    seeds_steps: bool,
     /// The last evaluations, by the hash of model and rows. All nodes of a process ask for the same ones.
     known: Mutex<VecDeque<(blake3::Hash, Reply)>>,
     spoiled: SpoiledRows,
@@ -49,12 +47,10 @@ impl ProgramObjective {
         session: Option<Arc<Session>>,
         run: &Manifest,
     ) -> ProgramObjective {
-        let (batch, seeds_steps) = (run.batch.max(1) as usize, run.ruleset().step_seeds);
         ProgramObjective {
             tensors,
             session,
-            batch,
-            seeds_steps,
+            batch: run.batch.max(1) as usize,
             known: Mutex::default(),
             spoiled: SpoiledRows::default(),
             base: OnceLock::new(),
@@ -200,9 +196,7 @@ impl Objective for ProgramObjective {
     }
 
     fn minibatch(&self, _: &State, _: &[u32], seed: u64, scratch: &mut Scratch) -> Minibatch {
-        if self.seeds_steps {
-            scratch.room.put(Box::new(StepSeed(seed)));
-        }
+        scratch.room.put(Box::new(StepSeed(seed)));
         Minibatch::Drawn
     }
 

@@ -25,7 +25,8 @@ const SUPERVISED_KEYS: [&str; 5] = ["backlog", "limit", "keeps", "drops", "evenn
 #[derive(Clone, Copy, Debug, Serialize)]
 #[serde(tag = "do", rename_all = "lowercase")]
 pub enum Opening<'a> {
-    /// Describe the model again, with the tensors that release 0.3.0 would share. The run is one of that release.
+    /// Describe the model again, with the tensors that release 0.3.0 would share. The run is a
+    /// successor of one of that release.
     Describe,
     /// Write the first weights to `file`, and what only exports need to `fixed`.
     Open {

@@ -18,7 +18,8 @@ pub(crate) fn place_of(cell: &str, words: &[String]) -> Option<usize> {
     words.iter().position(|word| word == cell).or_else(|| {
         let plain = plain_word(cell);
         let mut found = (0..words.len()).filter(|index| plain_word(&words[*index]) == plain);
-        found.next().filter(|_| found.next().is_none() && !plain.is_empty())
+        let place = found.next()?;
+        (found.next().is_none() && !plain.is_empty()).then_some(place)
     })
 }
 

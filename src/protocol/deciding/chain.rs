@@ -113,14 +113,9 @@ impl Chain {
         mut neighbors: impl Iterator<Item = &'a NodeId>,
         withdraws: bool,
     ) -> bool {
-        let (rule, voters) = (run.rules.manifest.vote_rule(), self.state.voters());
-        let takes_over = |id: &NodeId| match rule.lasts {
-            true => self.origin(id).is_some(),
-            false => self.is_elector(id),
-        };
-        self.origin(&run.me).is_some_and(|me| {
-            voters.may_leave(me, rule) || (withdraws && voters.may_withdraw(me, rule))
-        }) && neighbors.any(takes_over)
+        let voters = self.state.voters();
+        let may_go = |me| voters.may_leave(me) || (withdraws && voters.may_withdraw(me));
+        self.origin(&run.me).is_some_and(may_go) && neighbors.any(|id| self.origin(id).is_some())
     }
 
     /// Whether a node is the only voter.

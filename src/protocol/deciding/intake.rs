@@ -228,8 +228,7 @@ impl Intake<'_> {
         let (roster, voters) = (self.state.roster(), self.state.voters());
         let says_something = match &control {
             Control::Hand { id, to, .. } if id == to => {
-                let rule = self.run.rules.manifest.vote_rule();
-                roster.origin(id).is_some_and(|origin| voters.may_withdraw(origin, rule))
+                roster.origin(id).is_some_and(|origin| voters.may_withdraw(origin))
             }
             Control::Leave { id, .. } | Control::Hand { id, .. } => {
                 roster.origin(id).is_some_and(|origin| voters.is_elector(origin))

@@ -1,30 +1,26 @@
-//! The rules and bytes of the released protocols 15 and 19 to 25.
+//! What it takes to read the runs of protocols 15 and 19 to 25. No node trains in such a run.
 //!
-//! **This folder is frozen.** Opening the log of such a run computes each height again, and must find the same bits.
-//! `src/simulator/network/released.rs` and `tests/compatibility/` pin that.
+//! **The rules here are frozen.** Opening the log of such a run computes each height again, and
+//! must find the same bits. `src/simulator/released.rs` and `tests/compatibility/` pin that.
 //!
-//! [`Manifest::ruleset`] is the only place that turns a version into rules.
+//! [`Manifest::ruleset`] turns a version into rules.
 
 pub(super) mod habit;
+mod identity;
 mod judge;
-mod manifest;
+mod newest_rules;
 mod outcome;
 pub(super) mod subspace;
 
 pub(super) use judge::ReleasedJudge;
 
-use crate::model::math::Math;
-use crate::run::manifest::{
-    DIRECT_VERSION, HARDENED_VERSION, LOCAL_STEPS_VERSION, MOMENTA_VERSION, Manifest,
-    OLDEST_VERSION, RATINGS_VERSION, REFERENCES_VERSION, VERDICTS_VERSION,
-};
+use crate::run::manifest::{Manifest, ManifestError, PROTOCOL_VERSION, require};
 use crate::run::ruleset::{Ruleset, SparseRuleset, SubspaceRuleset};
 
 const RELEASE_0_8: Ruleset = Ruleset { mended_tables: false, ..Ruleset::PRESENT };
 
 const RELEASE_0_7: Ruleset = Ruleset {
     awaited_members: false,
-    signed_results: false,
     momenta: false,
     capped_voters: false,
     numbered_columns: false,
@@ -33,29 +29,22 @@ const RELEASE_0_7: Ruleset = Ruleset {
 };
 
 const RELEASE_0_6: Ruleset = Ruleset {
-    target_ranges: false,
     untrained_model_needs_lead: false,
     sparse: SparseRuleset { excused_leads: false, ..RELEASE_0_7.sparse },
     ..RELEASE_0_7
 };
 
-const RELEASE_0_5: Ruleset = Ruleset { common_validation: false, ..RELEASE_0_6 };
-
 const RELEASE_0_4: Ruleset = Ruleset {
     resting_votes: false,
-    runs_per_training: false,
-    stages: false,
     steps_as_taken: false,
-    subspace: SubspaceRuleset { noise_tolerance: false, ..RELEASE_0_5.subspace },
-    sparse: SparseRuleset { stored_verdicts: false, stated_gains: false, ..RELEASE_0_5.sparse },
-    ..RELEASE_0_5
+    subspace: SubspaceRuleset { noise_tolerance: false, ..RELEASE_0_6.subspace },
+    sparse: SparseRuleset { stored_verdicts: false, ..RELEASE_0_6.sparse },
+    ..RELEASE_0_6
 };
 
 const RELEASE_0_3: Ruleset = Ruleset {
-    next_runs: false,
     credits: false,
     delta_tables: false,
-    math: Math::System,
     references: false,
     loss_anew_after_rollback: false,
     subspace: SubspaceRuleset { awaited_probes: false, ..RELEASE_0_4.subspace },
@@ -63,9 +52,6 @@ const RELEASE_0_3: Ruleset = Ruleset {
 };
 
 const RELEASE_0_2: Ruleset = Ruleset {
-    revocation: false,
-    shared_downloads: false,
-    step_seeds: false,
     random_regression_base: true,
     subspace: SubspaceRuleset {
         aggregator: subspace::aggregator,
@@ -77,22 +63,55 @@ const RELEASE_0_2: Ruleset = Ruleset {
     ..RELEASE_0_3
 };
 
-const RELEASE_0_1: Ruleset =
-    Ruleset { local_steps: false, lasting_votes: false, reused_places: false, ..RELEASE_0_2 };
+const RELEASE_0_1: Ruleset = Ruleset { lasting_votes: false, reused_places: false, ..RELEASE_0_2 };
+
+/// The versions that this program knows. The others were never released.
+const VERSIONS: [(u16, &Ruleset); 9] = [
+    (15, &RELEASE_0_1),
+    (19, &RELEASE_0_2),
+    (20, &RELEASE_0_3),
+    (21, &RELEASE_0_4),
+    // Release 0.5.0 differs from the next one only in what its members have computed.
+    (22, &RELEASE_0_6),
+    (23, &RELEASE_0_6),
+    (24, &RELEASE_0_7),
+    (25, &RELEASE_0_8),
+    (PROTOCOL_VERSION, &Ruleset::PRESENT),
+];
 
 impl Manifest {
-    /// The rules that the run began with. [`Manifest::check`] refuses versions that were never released.
+    /// The rules that the run began with. [`Manifest::check`] refuses unknown versions.
     pub fn ruleset(&self) -> &'static Ruleset {
-        match self.version {
-            OLDEST_VERSION => &RELEASE_0_1,
-            LOCAL_STEPS_VERSION => &RELEASE_0_2,
-            HARDENED_VERSION => &RELEASE_0_3,
-            REFERENCES_VERSION => &RELEASE_0_4,
-            VERDICTS_VERSION => &RELEASE_0_5,
-            DIRECT_VERSION => &RELEASE_0_6,
-            RATINGS_VERSION => &RELEASE_0_7,
-            MOMENTA_VERSION => &RELEASE_0_8,
-            _ => &Ruleset::PRESENT,
+        let known = VERSIONS.iter().rfind(|(version, _)| *version == self.version);
+        known.map_or(&Ruleset::PRESENT, |(_, rules)| rules)
+    }
+
+    /// Checks that this program knows the version, and that the settings fit it.
+    pub(crate) fn check_version(&self) -> Result<(), ManifestError> {
+        let version = self.version;
+        let versions = VERSIONS.map(|(version, _)| version);
+        let is_older = self.is_of_earlier_release();
+        let remedy = if is_older { "take the program that made it" } else { "update the program" };
+        require!(
+            versions.contains(&version),
+            "version",
+            "is {version}, this program speaks versions {versions:?}: {remedy}"
+        );
+        let least = 2 * self.common_slots();
+        require!(
+            self.subspace.slots_per_round >= least,
+            "slots_per_round",
+            "must be at least {least} for this selection in protocol {version}"
+        );
+        if is_older {
+            return Ok(());
         }
+        require!(!self.lacks_spsa(), "spsa", "is missing: rumormill init --method spsa writes it");
+        require!(
+            self.sparse.as_ref().is_none_or(|sparse| sparse.fit == sparse.fit.without_retired()),
+            "sparse.fit",
+            "has fragment_trust or returning_cosine, which no longer exist: leave them out"
+        );
+        Ok(())
     }
 }

@@ -25,7 +25,7 @@ impl RunState {
         known.copied().unwrap_or_default()
     }
 
-    /// What each member has given so far, by origin. It is empty before protocol 21.
+    /// What each member has given so far, by origin. It is empty in logs before protocol 21.
     pub fn credits(&self, manifest: &Manifest) -> Vec<Credit> {
         let mut credits = self.last().map(|last| last.credits.clone()).unwrap_or_default();
         credits.resize(
@@ -35,10 +35,9 @@ impl RunState {
         credits
     }
 
-    /// The steps in the [`RunState::credits`]. `None` if the run has no credits.
-    pub(in crate::protocol) fn credited_steps(&self, manifest: &Manifest) -> Option<Vec<u64>> {
-        let steps = self.credits(manifest).into_iter().map(|credit| credit.steps);
-        manifest.ruleset().credits.then(|| steps.collect())
+    /// The steps in the [`RunState::credits`].
+    pub(in crate::protocol) fn credited_steps(&self, manifest: &Manifest) -> Vec<u64> {
+        self.credits(manifest).iter().map(|credit| credit.steps).collect()
     }
 
     /// The largest number of heights that the run can have by now.

@@ -33,11 +33,9 @@ impl Rules {
         let is_signed = || control.is_signed(&self.genesis_id, Height(height), self.scheme);
         match control {
             Control::Revoke(revocation) => {
-                manifest.ruleset().revocation
-                    && manifest.key.is_some_and(|key| revocation.is_valid(run, self.scheme, &key))
+                manifest.key.is_some_and(|key| revocation.is_valid(run, self.scheme, &key))
             }
-            Control::Leave { .. } => is_signed(),
-            Control::Hand { .. } => manifest.vote_rule().lasts && is_signed(),
+            Control::Leave { .. } | Control::Hand { .. } => is_signed(),
             Control::Join { id, invitation, .. } => {
                 let is_for = |invitation: &Invitation| {
                     manifest.key.is_some_and(|key| invitation.is_for(run, self.scheme, &key, id))
@@ -119,7 +117,6 @@ impl RunState {
         mut wishes: Vec<Control>,
         clock: u64,
     ) -> Vec<Control> {
-        let vote_rule = rules.manifest.vote_rule();
         // Invited members first, if there are too many.
         let is_stranger =
             |control: &Control| matches!(control, Control::Join { invitation: None, .. });
@@ -132,7 +129,7 @@ impl RunState {
         // One vote changes at a time, and the last one stays. A removal comes first, or a voter could put it off with wishes of its own.
         let can_go = |origin: Origin| {
             self.voters.is_elector(origin)
-                && self.voters.may_leave(origin, vote_rule)
+                && self.voters.may_leave(origin)
                 && self.voters.voting() != [origin]
         };
         let removed = wishes.iter().find_map(|wish| match wish {
@@ -147,14 +144,12 @@ impl RunState {
                 _ => !self.voters.is_revoked(key),
             },
             Control::Leave { .. } | Control::Hand { .. } if removed.is_some() => false,
-            Control::Leave { id, .. } => self
-                .roster
-                .origin(id)
-                .is_some_and(|origin| self.voters.may_leave(origin, vote_rule)),
-            Control::Hand { id, to, .. } if id == to => self
-                .roster
-                .origin(id)
-                .is_some_and(|origin| self.voters.may_withdraw(origin, vote_rule)),
+            Control::Leave { id, .. } => {
+                self.roster.origin(id).is_some_and(|origin| self.voters.may_leave(origin))
+            }
+            Control::Hand { id, to, .. } if id == to => {
+                self.roster.origin(id).is_some_and(|origin| self.voters.may_withdraw(origin))
+            }
             Control::Hand { id, to, .. } => {
                 let is_elector =
                     |id| self.roster.origin(id).map(|origin| self.voters.is_elector(origin));

@@ -101,7 +101,8 @@ pub struct BlackBox {
     /// Numbers of successive parameters, each with their bounds. Empty if no parameter has any.
     #[serde(default, skip_serializing_if = "is_default")]
     pub bounds: Vec<(u32, Bounds)>,
-    /// Absent if probes keep the width of sigma.
+    /// Absent if probes keep the width of sigma: with a fixed learning rate, or with more than
+    /// [`ADAPTIVE_MAX`] parameters.
     #[serde(default, skip_serializing_if = "is_default")]
     pub adaptive: Option<Adaptive>,
     /// Absent if the result is an ordinary table.
@@ -172,11 +173,6 @@ impl BlackBox {
     /// The bounds of each parameter. It never ends.
     pub fn bounds_of_each(&self) -> impl Iterator<Item = Bounds> + '_ {
         expanded(&self.bounds).chain(std::iter::repeat(Bounds::default()))
-    }
-
-    /// Whether it has settings that protocol 22 lacks.
-    pub(crate) fn needs_protocol_23(&self) -> bool {
-        !self.bounds.is_empty() || self.adaptive.is_some() || self.list.is_some()
     }
 
     fn check_additions(&self, parameters: u64) -> Result<(), ManifestError> {

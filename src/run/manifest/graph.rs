@@ -9,7 +9,7 @@ use std::collections::BTreeSet;
 
 use serde::{Deserialize, Serialize};
 
-use super::{Founders, MOMENTA_VERSION, Manifest, ManifestError, require};
+use super::{Founders, Manifest, ManifestError, require};
 use crate::base::id::NodeId;
 
 /// The most bytes of a node's name.
@@ -134,11 +134,6 @@ impl Manifest {
             BTreeSet::from_iter(graph.names.iter().filter(has_len)).len() == nodes,
             "graph",
             "needs different names of 1 to {NODE_NAME_LEN_MAX} bytes for its nodes"
-        );
-        require!(
-            graph.keys.is_empty() || self.version > MOMENTA_VERSION,
-            "version",
-            "must be above {MOMENTA_VERSION} for graph.keys"
         );
         let keys: BTreeSet<&NodeId> = graph.keys.iter().map(|(_, key)| key).collect();
         require!(

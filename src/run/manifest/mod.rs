@@ -10,6 +10,7 @@ mod momenta;
 mod sparse;
 mod spsa;
 mod subspace;
+mod wire;
 
 pub use black_box::{
     ADAPTIVE_MAX, Adaptive, BLACK_BOX_PARAMETERS_MAX, BlackBox, Bounds, EngineList, FIRST_RATE,
@@ -43,32 +44,8 @@ use crate::sparse::settings::Sparse;
 /// The version of protocol and manifest. `ARCHITECTURE.md` lists the version of each release.
 pub const PROTOCOL_VERSION: u16 = 26;
 
-/// The version of release 0.1.0.
-pub const OLDEST_VERSION: u16 = 15;
-
-/// The version of release 0.2.0.
-pub const LOCAL_STEPS_VERSION: u16 = 19;
-
-/// The version of release 0.3.0.
-pub const HARDENED_VERSION: u16 = 20;
-
-/// The version of release 0.4.0.
-pub const REFERENCES_VERSION: u16 = 21;
-
-/// The version of release 0.5.0.
-pub const VERDICTS_VERSION: u16 = 22;
-
-/// The version of release 0.6.0.
-pub const DIRECT_VERSION: u16 = 23;
-
-/// The version of release 0.7.0.
-pub const RATINGS_VERSION: u16 = 24;
-
-/// The version of release 0.8.0.
-pub const MOMENTA_VERSION: u16 = 25;
-
 /// Maximum length of a manifest's JSON, in bytes. With the most founders, it has about 300 kB. Parsing allocates a multiple of it.
-pub(crate) const JSON_LEN_MAX: usize = 1 << 19;
+const JSON_LEN_MAX: usize = 1 << 19;
 
 /// The longest name of a model, in bytes. There is room for a template and the words of labels.
 pub const MODEL_LEN_MAX: usize = 2048;
@@ -236,7 +213,7 @@ pub struct Manifest {
     /// The settings of a black box, if the run minimizes one.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub black_box: Option<BlackBox>,
-    /// The settings of SPSA. A run of that method without them has the subspace method's rules.
+    /// The settings of SPSA, if the run trains a model with it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub spsa: Option<Spsa>,
     /// With SPSA, how members balance their draws. Without it, they draw all rows equally often.
@@ -485,7 +462,7 @@ impl Manifest {
 
     /// Whether nodes without a ticket learn nothing about the run.
     pub fn is_private(&self) -> bool {
-        self.ruleset().revocation && self.admission != Admission::Open
+        self.admission != Admission::Open
     }
 
     /// The identity from which directions, minibatches and permutations are drawn. It depends on
@@ -553,7 +530,6 @@ fn shorten(text: String) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::aggregation::Rule;
     use crate::base::codec;
 
     #[test]
@@ -568,50 +544,13 @@ mod tests {
     }
 
     #[test]
-    fn a_manifest_keeps_its_local_steps_and_limits_on_the_wire() {
+    fn local_steps_make_fewer_and_larger_rounds() {
         let choice = LocalSteps { parameters: 8554, ..LocalSteps::default() };
         let manifest = Manifest { rounds: 900, ..Manifest::template() }.with_local_steps(&choice);
         let steps =
             (manifest.rounds, manifest.subspace.local_steps, manifest.subspace.local_steps_max);
         assert_eq!((steps, manifest.subspace.slots_per_round), ((45, 20, 60), 8192));
         assert_eq!(manifest.check(), Ok(()));
-        let limited = Manifest {
-            validation_rows: 7,
-            time_limit_ms: 9,
-            subspace: Subspace { scales: "01".into(), ..manifest.subspace.clone() },
-            ..manifest.clone()
-        };
-        let baseline = Some(Baseline { rows: 3, loss: 0.7, score: 0.5, trial_score: Some(0.9) });
-        let guarded =
-            Manifest { method: MethodKind::Spsa, guard: true, baseline, ..Manifest::template() };
-        let released = Manifest { version: LOCAL_STEPS_VERSION, ..limited.clone() };
-        for manifest in [manifest, limited, released, guarded, Manifest::template()] {
-            let bytes = codec::encode(&manifest);
-            assert_eq!(codec::decode::<Manifest, 4096>(&bytes), Ok(manifest));
-        }
-    }
-
-    #[test]
-    fn unknown_settings_ask_for_an_update_if_they_are_of_a_later_version() {
-        let decoded = |version| {
-            let mut bytes = codec::encode(&Manifest { version, ..Manifest::template() });
-            let place = bytes.windows(6).position(|key| key == b"window").unwrap();
-            bytes[place] = b'v';
-            codec::decode::<Manifest, 4096>(&bytes)
-        };
-        let error = decoded(PROTOCOL_VERSION + 1).unwrap().check().unwrap_err();
-        assert!(error.problem.ends_with("update the program"), "{error}");
-        assert!(decoded(PROTOCOL_VERSION).is_err());
-    }
-
-    #[test]
-    fn a_manifest_with_the_most_founders_travels() {
-        let founders =
-            Founders::Members(vec![NodeId([7; 32]); crate::consensus::roster::ROSTER_LEN_MAX]);
-        let manifest = Manifest { founders, ..Manifest::template() };
-        let decoded =
-            codec::decode::<Manifest, { codec::FRAME_LEN_MAX }>(&codec::encode(&manifest));
-        assert_eq!(decoded, Ok(manifest));
     }
 
     #[test]
@@ -632,28 +571,6 @@ mod tests {
             assert_eq!(single.clone().with_local_steps(&choice), single);
         }
         assert_eq!(manifest(900, shards(1.0)).with_local_steps(&choice).subspace.local_steps, 20);
-    }
-
-    #[test]
-    fn rules_that_compare_need_slots_in_common_in_older_runs() {
-        let compared = |slots_per_round, redundancy| Manifest {
-            version: LOCAL_STEPS_VERSION,
-            subspace: Subspace {
-                selection: Rule::Nnm,
-                slots_per_round,
-                redundancy,
-                ..Subspace::default()
-            },
-            ..Manifest::template()
-        };
-        assert_eq!(compared(255, 1).check().unwrap_err().field, "selection");
-        assert_eq!((compared(255, 3).check(), compared(255, 3).common_slots()), (Ok(()), 0));
-        let manifest = compared(1000, 1);
-        assert_eq!((manifest.check(), manifest.common_slots()), (Ok(()), 128));
-        assert_eq!(
-            [1, 4, 1000].map(|active| manifest.assignment_len(active)),
-            [1000, 128 + 218, 129]
-        );
     }
 
     #[test]

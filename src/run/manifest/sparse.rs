@@ -128,12 +128,12 @@ impl Manifest {
         require!(
             !sparse.overlap || self.can_overlap(),
             "sparse.overlap",
-            "needs protocol 21, monna, 64 parameters and no own rows: leave it out"
+            "needs monna, 64 parameters and no own rows: leave it out"
         );
         require!(
             u64::from(sparse.frozen) <= self.frozen_max(),
             "sparse.frozen",
-            "needs a script, protocol 21, monna and 64 other parameters: leave it out"
+            "needs a script, monna and 64 other parameters: leave it out"
         );
         for (field, value, range) in sparse.fit.ranges() {
             let (low, high) = (range.start(), range.end());

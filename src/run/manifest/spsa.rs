@@ -93,7 +93,7 @@ impl Manifest {
 
     /// Whether the voters sign the final model.
     pub fn signs_result(&self) -> bool {
-        self.spsa.is_some() && self.ruleset().signed_results
+        self.spsa.is_some()
     }
 
     /// The settings for a costly loss, if the run has SPSA and such a loss.

@@ -57,7 +57,8 @@ pub struct Subspace {
     #[default(1)]
     pub redundancy: u16,
     /// `S`, the number of rounds that a node may measure before the first of them is closed. With 1, each round waits for
-    /// nearly all members. Always 1 in runs with local steps.
+    /// nearly all members. Always 1 with local steps, and with the sparse method, whose files
+    /// leave it out.
     #[serde(default = "one")]
     #[default(2)]
     pub staleness: u32,
@@ -91,7 +92,7 @@ pub struct Subspace {
     /// Number of other members' assignments that a node repeats per thousand of its own. Zero turns audits off.
     pub audit_permille: u16,
     /// The number of the model's parameters, and so the length of a member's [momentum](crate::spsa::monna).
-    /// With zero, the run keeps no momenta.
+    /// Zero chooses the defenses that need no momenta, as a simulation without a model must.
     #[serde(skip_serializing_if = "is_default")]
     pub parameters: u64,
 }
@@ -186,7 +187,7 @@ impl Manifest {
 
     /// Whether members take several steps in a round.
     pub fn has_local_steps(&self) -> bool {
-        self.ruleset().local_steps && self.subspace.local_steps_max > 1
+        self.subspace.local_steps_max > 1
     }
 
     /// The aggregation rule.
@@ -244,7 +245,7 @@ impl Manifest {
             () if self.faulty == Some(0) => {
                 "the run tolerates no faulty ones; leave --tolerate out".into()
             }
-            () if self.subspace.redundancy < least && self.common_slots() == 0 => {
+            () if self.subspace.redundancy < least => {
                 format!(
                     "too few of them measure the same slots; use a --redundancy of {least} or more"
                 )
@@ -279,7 +280,7 @@ impl Manifest {
     }
 
     pub(super) fn check_subspace(&self) -> Result<(), ManifestError> {
-        let Subspace { scale_exponent, selection, .. } = self.subspace;
+        let scale_exponent = self.subspace.scale_exponent;
         require!(
             self.method != MethodKind::Spsa || !self.has_local_steps(),
             "method",
@@ -314,13 +315,6 @@ impl Manifest {
         ] {
             require!(value <= most, field, "times {factors} is {value}, must be at most {most}");
         }
-        let least = 2 * self.common_slots();
-        require!(
-            self.subspace.slots_per_round >= least,
-            "selection",
-            "{selection} compares members along the slots that they share: have at least {least} slots a round, or a \
-             redundancy of 3"
-        );
         require!(
             (-60..=60).contains(&scale_exponent),
             "scale_exponent",

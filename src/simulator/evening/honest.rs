@@ -3,7 +3,7 @@
 use rumormill::base::sample::KeyedRng;
 use rumormill::base::time::Time;
 use rumormill::protocol::{Config, Event};
-use rumormill::run::manifest::{Manifest, REFERENCES_VERSION};
+use rumormill::run::manifest::Manifest;
 use rumormill::sparse::fit::Fit;
 use rumormill::sparse::settings::ENDLESS_STEPS;
 
@@ -68,8 +68,6 @@ pub struct HonestEvening {
     pub upload: f64,
     /// The delay of the links.
     pub latency: Time,
-    /// Whether the run has the rules of release 0.4.0, and its nodes behave like those.
-    pub is_like_0_4: bool,
     /// The fitted numbers.
     pub fit: Fit,
 }
@@ -104,7 +102,7 @@ impl HonestEvening {
     /// An evening on free links.
     pub fn of(seed: u64, steps: u64, members: Vec<Friend>) -> HonestEvening {
         let (upload, latency, fit) = (f64::INFINITY, Time::from_millis(1), Fit::of_scripts());
-        HonestEvening { seed, steps, members, upload, latency, is_like_0_4: false, fit }
+        HonestEvening { seed, steps, members, upload, latency, fit }
     }
 
     /// Draws 2 to 5 members, their speeds, evaluations, late joins and accidents, and the links.
@@ -155,17 +153,13 @@ impl HonestEvening {
     fn network(&self, task: Clusters) -> Simulation<Scripts> {
         let count = self.members.len();
         let founders = (0..count).filter(|node| self.members[*node].joins_at == 0.0);
-        let mut manifest = Manifest {
+        let manifest = Manifest {
             early_s: 120,
             ..manifest_of(self.seed, &task.base, ENDLESS_STEPS, founders, self.fit)
         };
-        if self.is_like_0_4 {
-            manifest.version = REFERENCES_VERSION;
-        }
         let parameters = task.base.layout().dim() as u64;
         let config = |node: usize| Config {
             clock_seed: [node as u8 + 1; 32],
-            keeps_late_steps: !self.is_like_0_4,
             parameters,
             ..Config::default()
         };

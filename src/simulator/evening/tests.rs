@@ -43,12 +43,14 @@ fn is_spoiled_only_without(seeds: Range<u64>, both: [Variation; 2]) {
     assert!(with < NEAR && without > FAR, "{with} {without}");
 }
 
-/// Without references, the harm needs a round in which only the liar has sent. Not every seed has one, so five are played.
+/// The harm would need a round in which only the liar has sent. Not every seed has one.
 #[test]
 #[ignore = "sweeps: takes long"]
-fn a_liar_spoils_the_model_while_the_others_pause_unless_rounds_need_references() {
+fn a_liar_cannot_spoil_the_model_while_the_others_pause() {
     let given = with_defect(4, Defect::Noise, Presence::Together);
-    is_spoiled_only_without(3..8, on_and_off(given, |off| off.no_references = true));
+    for seed in 3..8 {
+        assert!(below(seed, &given) < NEAR, "seed {seed}");
+    }
 }
 
 #[test]
@@ -127,39 +129,21 @@ fn friend(step_s: f64, evaluations: &[(u64, f64)]) -> Friend {
     Friend { step_s, evaluations: evaluations.to_vec(), ..Friend::default() }
 }
 
-/// Each evening passes. With the rules and the nodes of release 0.4.0, it has this kind of fault.
 #[test]
 #[ignore = "longer: takes a few seconds"]
-fn honest_friends_lose_nothing_where_they_did_with_0_4() {
+fn honest_friends_lose_nothing_if_some_are_slow_or_late() {
     let (fast, slow) = (friend(0.3, &[]), friend(2.0, &[]));
     let late = Friend { joins_at: 6.0, ..friend(0.3, &[]) };
-    for (case, kind, members) in [
-        ("a slower friend pauses once", "steps", vec![fast.clone(), friend(0.36, &[(15, 2.0)])]),
-        ("a friend comes late", "lead", vec![friend(0.6, &[]), late]),
-        (
-            "one of four is slow",
-            "steps",
-            vec![fast.clone(), fast.clone(), fast.clone(), slow.clone()],
-        ),
-        ("the creator is slow", "time", vec![slow.clone(), fast.clone()]),
-        (
-            "three of four are slow",
-            "time",
-            vec![slow.clone(), fast.clone(), slow.clone(), slow.clone()],
-        ),
-        (
-            "the creator evaluates past the end",
-            "time",
-            vec![friend(0.3, &[(120, 50.0)]), fast.clone()],
-        ),
+    for (case, members) in [
+        ("a slower friend pauses once", vec![fast.clone(), friend(0.36, &[(15, 2.0)])]),
+        ("a friend comes late", vec![friend(0.6, &[]), late]),
+        ("one of four is slow", vec![fast.clone(), fast.clone(), fast.clone(), slow.clone()]),
+        ("the creator is slow", vec![slow.clone(), fast.clone()]),
+        ("three of four are slow", vec![slow.clone(), fast.clone(), slow.clone(), slow.clone()]),
+        ("the creator evaluates past the end", vec![friend(0.3, &[(120, 50.0)]), fast.clone()]),
     ] {
-        let new = HonestEvening::of(1, 150, members);
-        let old = HonestEvening { is_like_0_4: true, fit: Fit::default(), ..new.clone() };
-        let [new, old] = [new, old].map(|evening| evening.check().faults);
-        assert!(
-            new.is_empty() && old.iter().any(|fault| fault.starts_with(kind)),
-            "{case}: {new:?} {old:?}"
-        );
+        let faults = HonestEvening::of(1, 150, members).check().faults;
+        assert!(faults.is_empty(), "{case}: {faults:?}");
     }
 }
 

@@ -3,7 +3,7 @@ use crate::bookkeeper::Bookkeeper;
 use rumormill::aggregation::Rule;
 use rumormill::base::id::Round;
 use rumormill::protocol::EdgeCount;
-use rumormill::run::manifest::{PROTOCOL_VERSION, RATINGS_VERSION, Subspace};
+use rumormill::run::manifest::Subspace;
 
 const RUN_KEY: u64 = 9_999;
 
@@ -567,19 +567,15 @@ fn a_rest_of_the_voters_costs_time_but_no_round() {
 
 #[test]
 fn a_round_of_local_steps_waits_for_records_that_arrive_hop_by_hop() {
-    let impatient_rounds = |version| {
-        let mut manifest = Manifest { version, ..manifest(24, 8) };
-        manifest.subspace =
-            Subspace { staleness: 1, local_steps: 5, local_steps_max: 5, ..manifest.subspace };
-        let link = LinkModel { latency: Time::from_millis(150), ..LinkModel::default() };
-        let mut network = network(24, manifest, link, 1);
-        for node in &mut network.nodes {
-            node.config.gradient = Gradient::Backprop;
-        }
-        network.start_all();
-        assert_ends_identical(&mut network, 600_000, 1);
-        (0..24).map(|node| network.protocol(node).stats().impatient).sum::<u64>()
-    };
-    assert_eq!(impatient_rounds(PROTOCOL_VERSION), 0);
-    assert!(impatient_rounds(RATINGS_VERSION) > 0);
+    let mut manifest = manifest(24, 8);
+    manifest.subspace =
+        Subspace { staleness: 1, local_steps: 5, local_steps_max: 5, ..manifest.subspace };
+    let link = LinkModel { latency: Time::from_millis(150), ..LinkModel::default() };
+    let mut network = network(24, manifest, link, 1);
+    for node in &mut network.nodes {
+        node.config.gradient = Gradient::Backprop;
+    }
+    network.start_all();
+    assert_ends_identical(&mut network, 600_000, 1);
+    assert!((0..24).all(|node| network.protocol(node).stats().impatient == 0));
 }

@@ -11,7 +11,7 @@
 //!
 //! In most runs, the rate `η`, the width `w` and the shape of the directions adapt: that is the [`Search`], with its `shape`, the
 //! `noise` that stops it, and the `leanings` that guard it. In the others, `w` is 1, and the model is a vector of integers like any
-//! other. These are runs with very many parameters or a fixed rate, and those of protocol 22. The [`Domain`] knows both kinds of
+//! other. These are runs with very many parameters or a fixed rate. The [`Domain`] knows both kinds of
 //! model, and keeps each call within the `bounds`.
 
 mod bounds;

@@ -20,7 +20,7 @@ pub(super) struct VariationArgs {
     #[arg(long, requires = "scripts")]
     no_overlap: bool,
     /// With --scripts: members orthogonalize their steps.
-    #[arg(long, requires = "scripts", conflicts_with_all = ["no_references", "is_like_0_4"])]
+    #[arg(long, requires = "scripts")]
     orthogonalize: bool,
     /// With --scripts: this defect of the bad members.
     #[arg(long, requires = "scripts", value_enum)]
@@ -31,22 +31,12 @@ pub(super) struct VariationArgs {
     /// With --scripts: no member is bad, and all but the first take this many times as long. The reference is the first alone.
     #[arg(long, requires = "scripts", value_name = "FACTOR", conflicts_with = "defect", value_parser = clap::value_parser!(u16).range(2..))]
     slow_friends: Option<u16>,
-    /// With --scripts: the rules of protocol 20, whose medians are those of whoever has sent.
-    #[arg(long, requires = "scripts")]
-    no_references: bool,
-    /// With --scripts or --evenings: the rules and the nodes of release 0.4.0.
-    #[arg(long = "like-0-4", requires = "kind", conflicts_with = "sites")]
-    is_like_0_4: bool,
     /// With --scripts, --evenings or --sites: other fitted numbers, to switch a bound off, such as: long_norm=1e9,accident_norm=1e9
     #[arg(long, requires = "kind", value_parser = fitted_numbers)]
     fit: Option<toml::Table>,
 }
 
 impl VariationArgs {
-    fn fit_of_scripts(&self) -> Fit {
-        self.fit(if self.is_like_0_4 { Fit::default() } else { Fit::of_scripts() })
-    }
-
     /// The `usual` numbers, with those that were given instead.
     pub(super) fn fit(&self, usual: Fit) -> Fit {
         let mut all = toml::Table::try_from(usual).expect("these are numbers");
@@ -75,9 +65,7 @@ pub(super) fn row(seed: u64, args: &VariationArgs) -> Result<Row> {
         bad: None,
         presence: args.presence,
         slow_friends: args.slow_friends,
-        no_references: args.no_references,
-        is_like_0_4: args.is_like_0_4,
-        fit: args.fit_of_scripts(),
+        fit: args.fit(Fit::of_scripts()),
     };
     let evening = Evening::draw(seed, &given);
     let Compared { ended, reference, below } = evening.compare().map_err(Error::msg)?;
@@ -113,8 +101,7 @@ pub(super) const HONEST_HEADER: &str =
 
 /// Runs and checks the honest evening of a seed. Each figure is that of the worst member.
 pub(super) fn honest_row(seed: u64, args: &VariationArgs) -> Row {
-    let (is_like_0_4, fit) = (args.is_like_0_4, args.fit_of_scripts());
-    let evening = HonestEvening { is_like_0_4, fit, ..HonestEvening::draw(seed) };
+    let evening = HonestEvening { fit: args.fit(Fit::of_scripts()), ..HonestEvening::draw(seed) };
     let Checked { members, faults } = evening.check();
     let counted = |own: &Outcome| own.counted as f64 / own.taken.max(1) as f64;
     let counted = members.iter().filter(|own| own.taken > 0).map(counted).fold(1.0, f64::min);

@@ -67,9 +67,6 @@ pub struct LearnArgs {
     /// With --sites: one of four or more sites lies in this way. The reference still has its rows.
     #[arg(long, requires = "sites", value_name = "KIND")]
     liar: Option<rumormill::fault::FaultKind>,
-    /// With --sites and SPSA: follow the rules of release 0.7.0, to see what the later ones bring.
-    #[arg(long, requires = "sites")]
-    released_rules: bool,
     #[command(flatten)]
     variation: VariationArgs,
     /// CSV file for all runs.
@@ -256,7 +253,7 @@ fn distribution(below: &[f64]) -> String {
 
 #[cfg(test)]
 mod tests {
-    use rumormill::run::manifest::{Manifest, PROTOCOL_VERSION, REFERENCES_VERSION};
+    use rumormill::run::manifest::Manifest;
 
     use super::*;
 
@@ -331,24 +328,10 @@ mod tests {
     #[test]
     #[ignore = "sweeps: takes long"]
     fn audits_of_one_height_or_of_undone_ones_exclude_nobody() {
-        let excluded = |seed, flags: &[String], version| {
-            let case = Case::draw(seed, flags).unwrap();
-            let mut run = case.prepare().unwrap();
-            run.manifest.version = version;
-            if version == REFERENCES_VERSION {
-                // That release's manifests lack this setting, and a run's draws follow from its manifest.
-                run.manifest.subspace.parameters = 0;
-            }
-            case.simulate(&run).unwrap().honest_excluded
-        };
-        // The older rules fail on the second table only with rounds as long as they had.
         for (seed, flags) in [(89, Vec::new()), (436, vec!["--local-steps=20".into()])] {
-            assert_eq!(
-                [REFERENCES_VERSION, PROTOCOL_VERSION]
-                    .map(|version| excluded(seed, &flags, version)),
-                [1, 0],
-                "seed {seed}"
-            );
+            let case = Case::draw(seed, &flags).unwrap();
+            let ended = case.simulate(&case.prepare().unwrap()).unwrap();
+            assert_eq!(ended.honest_excluded, 0, "seed {seed}");
         }
     }
 

@@ -17,7 +17,7 @@ use rumormill::model::cross_validation::train_alone;
 use rumormill::model::objective::{Objective, Scratch, Split, TableModel};
 use rumormill::model::params::State;
 use rumormill::run::failure::is_worse_than_alone;
-use rumormill::run::manifest::{MethodKind, RATINGS_VERSION};
+use rumormill::run::manifest::MethodKind;
 use rumormill::sparse::judge::COMPARED_MIN;
 use rumormill::subspace::projected_gradient::Gradient;
 use rumormill_node::config::gradient::GradientChoice;
@@ -74,13 +74,6 @@ pub(super) fn row(seed: u64, args: &LearnArgs) -> Result<Row> {
     let mut sites = Sites::draw(seed, &args.flags)?;
     if let Some(sparse) = &mut sites.run.manifest.sparse {
         sparse.fit = args.variation.fit(sparse.fit);
-    }
-    if args.released_rules {
-        sites.run.manifest.version = RATINGS_VERSION;
-        if let Some(settings) = &mut sites.run.manifest.spsa {
-            settings.committee = false;
-        }
-        sites.run.manifest.balance = None;
     }
     let Ended { model, gradients, rollbacks, left_out, probes } = sites.simulate(args.liar)?;
     let Sites { run, own, pooled, .. } = &sites;

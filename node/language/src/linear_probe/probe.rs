@@ -5,7 +5,6 @@ use std::time::Duration;
 
 use ndarray::Array2;
 use rumormill_data::{Dataset, Features, Table};
-use rumormill_model::math::Math;
 use rumormill_model::objective::device::Device;
 use rumormill_model::objective::{
     BatchedProbes, Evaluation, Goals, LinearHead, Objective, PageProbes, Scratch, Split,
@@ -117,7 +116,7 @@ impl LinearProbe {
 
     fn softmax(&self, train: Table) -> TableModel {
         let dataset = Arc::new(Dataset { train, ..self.outline.clone() });
-        TableModel::mlp(dataset, &[], self.l2).with_math(Math::Portable)
+        TableModel::mlp(dataset, &[], self.l2)
     }
 
     fn on(&self, batch: &[u32]) -> OnBatch {

@@ -56,7 +56,7 @@ class Weights:
         self.classify(are_all)
 
     def classify(self, are_all: bool = False, is_of_protocol_20: bool = False) -> None:
-        """Sorts the tensors. A run of release 0.3.0 shares others."""
+        """Sorts the tensors. The successor of a run of release 0.3.0 shares others."""
         optimizers = list(self.optimizers.values())
         layers = [layer for module in self.modules.values() for layer in module.modules()]
         if any(type(layer).__name__ == "FullyShardedDataParallel" for layer in layers):

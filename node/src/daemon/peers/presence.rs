@@ -69,20 +69,12 @@ impl Attendance {
     }
 
     /// Notes a new link to a node, and tells it which process this is.
-    pub(crate) fn on_present(
-        &mut self,
-        protocol: &Protocol,
-        network: &mut Network,
-        names: &Names,
-        node: NodeId,
-    ) {
+    pub(crate) fn on_present(&mut self, network: &mut Network, names: &Names, node: NodeId) {
         if let Some((since, true)) = self.away.remove(&node) {
             let away = span(since.elapsed().as_secs_f64());
             info!("{} is back after {away}", names.label(&node));
         }
-        if protocol.manifest().vote_rule().lasts
-            && let Some(peer) = peer_of(node)
-        {
+        if let Some(peer) = peer_of(node) {
             let request = Request::Here { process: self.process };
             self.asked.insert(network.request(peer, request.encode()));
         }

@@ -20,6 +20,9 @@ pub struct Defense {
     /// Whether each member's influence is bounded even so, as with a black box.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_bounded: bool,
+    /// Whether a liar is left out only once it harms the others, as when sites have other classes.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub needs_harm: bool,
 }
 
 impl Defense {
@@ -33,6 +36,7 @@ impl Defense {
             updates,
             by,
             is_bounded: manifest.is_black_box(),
+            needs_harm: manifest.sparse.as_ref().is_some_and(|it| it.fit.has_other_classes()),
         }
     }
 
@@ -55,6 +59,11 @@ impl fmt::Display for Defense {
                 f.write_str("takes the plain mean of all updates, so no member may lie")
             }
             0 => f.write_str("needs at least four training members to withstand a lying one"),
+            _ if self.needs_harm => write!(
+                f,
+                "leaves out up to {updates} of its members for lying, by {by}, but only once they \
+                 harm the others: sites have other classes, so a gentle liar costs accuracy unnamed"
+            ),
             1 => write!(f, "withstands 1 lying member, by {by}"),
             _ => write!(f, "withstands {updates} lying members, by {by}"),
         }?;
@@ -75,6 +84,7 @@ mod tests {
 
     use super::*;
     use rumormill::run::manifest::Subspace;
+    use rumormill::sparse::settings::Sparse;
 
     #[test]
     fn the_defense_follows_the_members() {
@@ -100,5 +110,16 @@ mod tests {
             ..run
         };
         assert!(text(&blind, 7, 7).ends_with("plain mean of all updates, so no member may lie"));
+    }
+
+    #[test]
+    fn a_run_with_other_classes_does_not_claim_to_withstand_every_liar() {
+        let text = |other_classes_clip| {
+            let mut sparse = Sparse::new(vec![1000], 100, false);
+            sparse.fit.other_classes_clip = other_classes_clip;
+            Defense::new(&Manifest::template().with_sparse(sparse), 7, 7).to_string()
+        };
+        assert_eq!(text(0.0), "withstands 2 lying members, by MoNNA");
+        assert!(text(6.0).starts_with("leaves out up to 2") && text(6.0).contains("gentle liar"));
     }
 }

@@ -32,17 +32,6 @@ impl Reports {
             Event::Started { members } => {
                 info!("the run has started");
                 debug!(members, "founded");
-                let manifest = protocol.manifest();
-                if manifest.compares_members() && !manifest.has_references() {
-                    self.tell_once(
-                        "this run has the rules of release 0.3.0 or older: while the others pause, one member can spoil the model. A new \
-                         run has no such hole",
-                    );
-                }
-                let sparse = manifest.sparse.iter().filter(|_| manifest.stores_verdicts());
-                for key in sparse.flat_map(|sparse| sparse.fit.retired_keys()) {
-                    info!("sparse.fit.{key} has no effect: its rule is only in runs of release 0.4.0");
-                }
             }
             Event::Joined { .. } => info!("this node is a member"),
             Event::Closed { round, impatient } => {

@@ -19,7 +19,7 @@ pub(crate) const FILE_NAME: &str = "members.json";
 /// A member's rows hardly count if another one has more than this multiple of its steps.
 const HARDLY: u64 = 4;
 
-/// What a member has given. Runs before protocol 21 know only its names.
+/// What a member has given.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct Contribution {
     /// Its libp2p name.

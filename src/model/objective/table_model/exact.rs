@@ -30,12 +30,12 @@ impl TableModel {
         let (mut loss, mut deltas, mut bias_grad) = (0.0, base.clone(), vec![0.0; width]);
         for &row in batch {
             inputs.take_row(&table.features, row as usize);
-            if let Goal::Sign(class, math) = self.goal(table, row) {
+            if let Goal::Sign(class) = self.goal(table, row) {
                 let products = inputs.entries().map(|(column, x)| x * weights[column]);
                 let sign = if class == 1 { 1.0 } else { -1.0 };
                 let margin = sign * (base[0] + products.sum::<f64>());
-                let tail = math.exp_f64(-margin.abs());
-                loss += (-margin).max(0.0) + math.ln_1p_f64(tail);
+                let tail = libm::exp(-margin.abs());
+                loss += (-margin).max(0.0) + libm::log1p(tail);
                 // −y / (1 + exp(margin)), without overflow.
                 let delta = -sign * if margin >= 0.0 { tail } else { 1.0 } / (1.0 + tail);
                 inputs.entries().for_each(|(column, x)| out[column] += x * delta);

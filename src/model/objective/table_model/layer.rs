@@ -6,7 +6,6 @@
 //!
 //! A layer does not hold its parameters. It knows where they are in the flat vector. Weights have a row per input.
 
-use crate::math::Math;
 use ndarray::linalg::general_mat_mul;
 use ndarray::{ArrayView2, ArrayViewMut2};
 
@@ -124,16 +123,16 @@ pub(super) fn rectify_grads(deltas: &mut [f32], rectified: &[f32]) {
 }
 
 /// `ln Σ exp(logits) − logits[class]`, shifted by the largest logit so that none overflows.
-pub(super) fn cross_entropy(logits: &[f32], class: usize, math: Math) -> f32 {
+pub(super) fn cross_entropy(logits: &[f32], class: usize) -> f32 {
     let largest = logits.iter().fold(f32::NEG_INFINITY, |largest, &logit| largest.max(logit));
-    let sum: f32 = logits.iter().map(|logit| math.exp(logit - largest)).sum();
-    math.ln(sum) + (largest - logits[class])
+    let sum: f32 = logits.iter().map(|logit| libm::expf(logit - largest)).sum();
+    libm::logf(sum) + (largest - logits[class])
 }
 
 /// Replaces logits by the gradients of the cross entropy: `exp(logit) / Σ exp(logits) − [class]`.
-pub(super) fn softmax_grads(logits: &mut [f32], class: usize, math: Math) {
+pub(super) fn softmax_grads(logits: &mut [f32], class: usize) {
     let largest = logits.iter().fold(f32::NEG_INFINITY, |largest, &logit| largest.max(logit));
-    logits.iter_mut().for_each(|logit| *logit = math.exp(*logit - largest));
+    logits.iter_mut().for_each(|logit| *logit = libm::expf(*logit - largest));
     let sum: f32 = logits.iter().sum();
     logits.iter_mut().for_each(|share| *share /= sum);
     logits[class] -= 1.0;

@@ -36,7 +36,6 @@ use super::{
     BatchedProbes, CLIP, Evaluation, Goals, ModelSpec, Objective, PARAMETERS_MAX, Scratch, Split,
     TensorSpec, mean_in_parts,
 };
-use crate::math::Math;
 use crate::params::{End, State};
 use rumormill_base::sample::KeyedRng;
 use rumormill_data::{Dataset, Features, Table};
@@ -53,7 +52,6 @@ pub struct TableModel {
     /// At least one.
     layers: Vec<Layer>,
     l2: f64,
-    math: Math,
     /// What is added to the outputs of each training row, if anything.
     row_offsets: Vec<f32>,
     /// What is added to the outputs of all training rows, if not the dataset's offsets.
@@ -158,15 +156,9 @@ impl TableModel {
             convolutions: None,
             layers,
             l2,
-            math: Math::System,
             row_offsets: Vec::new(),
             output_offsets: None,
         }
-    }
-
-    /// The model with these functions in its loss, instead of the system's.
-    pub fn with_math(self, math: Math) -> TableModel {
-        TableModel { math, ..self }
     }
 
     /// The model whose outputs are added to fixed ones, which are given for one training row after the other.
@@ -193,7 +185,6 @@ impl TableModel {
             convolutions: Some(front),
             layers,
             l2: 0.0,
-            math: Math::System,
             row_offsets: Vec::new(),
             output_offsets: None,
         })
@@ -203,7 +194,7 @@ impl TableModel {
         if self.dim() > PARAMETERS_MAX { Err(BuildError::Parameters(self.dim())) } else { Ok(self) }
     }
 
-    /// The base model of protocols 15 and 19, and of all classifiers.
+    /// The base model of all classifiers, and of the regressions of protocols 15 and 19.
     ///
     /// Weights are uniform within `±sqrt(6 / inputs)` (He) before a rectifier, and `±sqrt(6 / (inputs + outputs))` (Glorot) in the
     /// last layer. Biases are zero.
@@ -259,8 +250,8 @@ impl TableModel {
         match (&self.spec, table.targets.get(row as usize)) {
             (_, Some(target)) => Goal::Number(*target),
             (ModelSpec::Linear { .. }, _) => Goal::UnitVector(class()),
-            (ModelSpec::Logistic { .. }, _) => Goal::Sign(class(), self.math),
-            _ => Goal::Class(class(), self.math),
+            (ModelSpec::Logistic { .. }, _) => Goal::Sign(class()),
+            _ => Goal::Class(class()),
         }
     }
 

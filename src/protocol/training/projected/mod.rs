@@ -294,7 +294,7 @@ impl Method for ProjectedTraining {
             || !manifest.ruleset().credits
             || manifest.ruleset().steps_as_taken
         {
-            return state.credited_steps(manifest);
+            return Some(state.credited_steps(manifest));
         }
         // A round is one step here, but protocol 21 credits it as none.
         let counted = self.counted_rounds.as_ref()?;

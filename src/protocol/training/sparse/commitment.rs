@@ -26,7 +26,7 @@ pub struct Commitment {
     pub ratings: Ratings,
     /// How far its script is.
     pub progress: Option<Progress>,
-    /// See [`LoopReport::gain`](crate::sparse::job::LoopReport::gain). From protocol 22 on, it follows `progress`, and so does `seeds`.
+    /// See [`LoopReport::gain`](crate::sparse::job::LoopReport::gain). It follows `progress`, and so does `seeds`.
     /// Zeros at the end are left out.
     pub gain: u8,
     /// See [`LoopReport::seeds`](crate::sparse::job::LoopReport::seeds).
@@ -44,7 +44,7 @@ impl Commitment {
     pub(super) fn len_max(manifest: &Manifest) -> usize {
         Commitment::LEN
             + if manifest.has_progress() {
-                Progress::LEN + 3 * usize::from(manifest.ruleset().sparse.stated_gains)
+                Progress::LEN + 3
             } else {
                 let sparse = manifest.sparse.as_ref();
                 usize::from(sparse.is_some_and(|sparse| sparse.fit.has_other_classes()))

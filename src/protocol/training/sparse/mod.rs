@@ -104,8 +104,7 @@ impl SparseTraining {
         self.rounds = height + 1;
         self.model.follow(node, out);
         // A round without the others' records says nothing about the links.
-        let is_telling = !node.run.config.keeps_late_steps
-            || !worker::has_company(node)
+        let is_telling = !worker::has_company(node)
             || !worker::is_alone(
                 node,
                 &Vec::from_iter(state.roster().ids().map(|(origin, _)| origin)),

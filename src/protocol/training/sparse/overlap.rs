@@ -184,7 +184,7 @@ impl Overlap {
         let stands_for = (unsent / u64::from(plan.fragment.count()))
             .max(self.uncounted + backlog.lead)
             .min(taken_max);
-        let is_exact = agreed.manifest.ruleset().steps_as_taken && *backlog != Backlog::NONE;
+        let is_exact = *backlog != Backlog::NONE;
         self.claimed.max(stands_for as u16 * u16::from(is_exact))
     }
 

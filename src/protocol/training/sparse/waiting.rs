@@ -46,7 +46,7 @@ pub(super) fn grace_min_s(manifest: &Manifest) -> f64 {
 
 /// Whether a round lasts its planned time, and then awaits each record in transit. With overlap, nobody is idle meanwhile.
 fn awaits_transfers(Context { run, .. }: Context<'_>) -> bool {
-    run.config.keeps_late_steps && run.rules.manifest.has_overlap()
+    run.rules.manifest.has_overlap()
 }
 
 /// What a node sees of a round.

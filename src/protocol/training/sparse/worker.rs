@@ -1,7 +1,5 @@
 //! This node's own rounds: the jobs of its trainer, and what it signs.
 
-use std::collections::BTreeMap;
-
 use super::Commitment;
 use super::agreed::{Agreed, SparseRules};
 use super::overlap::Overlap;
@@ -99,8 +97,9 @@ pub(super) struct Worker {
     known_loss: Option<(u64, f32)>,
     pub(super) pace: Pace,
     pub(super) script: Script,
-    /// The last known norms of the others' records. They count while the others are there, even if these are too slow for any round.
-    usual_norms: BTreeMap<Fragment, f32>,
+    /// The last known norm of the others' records. It counts while the others are there, even if
+    /// these are too slow for any round.
+    usual_norm: Option<f32>,
     overlap: Overlap,
     pub(super) patience: Patience,
     late: LateCut,
@@ -271,17 +270,14 @@ impl Worker {
             is_late: false,
         });
         // A script that has paused has only a few old steps, which do no harm.
-        let keeps_late_steps = run.config.keeps_late_steps;
-        let has_few_steps = keeps_late_steps
-            && overlaps
-            && manifest.has_scripts()
-            && self.overlap.backlog() <= STALE_ROUNDS;
+        let has_few_steps =
+            overlaps && manifest.has_scripts() && self.overlap.backlog() <= STALE_ROUNDS;
         let before = before.filter(|last| {
             height <= last.round + STALE_ROUNDS
                 || (last.is_late && has_few_steps)
                 || (overlaps && step <= last.step + STALE_STEPS)
         });
-        if keeps_late_steps && before.is_none() {
+        if before.is_none() {
             self.overlap.drop_backlog();
         }
         let is_fresh = before
@@ -293,8 +289,7 @@ impl Worker {
             || ((manifest.has_scripts() || manifest.schema.is_some())
                 && (is_alone || self.pace.fits(&round.plan, round_s + grace_min_s(manifest))));
         let steps = if takes_all { round.plan.steps } else { self.pace.steps(&round.plan) };
-        let keeps = run.config.keeps_late_steps;
-        let overlaps_script = keeps && overlaps && manifest.has_scripts();
+        let overlaps_script = overlaps && manifest.has_scripts();
         let is_free = agreed.sparse.local_steps < agreed.sparse.local_steps_max;
         let steps = match self.pace.step_s {
             _ if !(overlaps_script && is_free) => steps,
@@ -311,14 +306,12 @@ impl Worker {
         let ahead = Overlap::ahead(agreed, me, &round.plan, steps);
         let is_paced = outlook.is_some() || matches!(run.config.clock, GradientClock::PerSecond(_));
         let has_missed = before.as_ref().is_some_and(|last| last.round + 1 < height);
-        let is_late = keeps
-            && before.as_ref().is_some_and(|last| last.is_late && last.fate == LastRecord::Unsent);
+        let is_late =
+            before.as_ref().is_some_and(|last| last.is_late && last.fate == LastRecord::Unsent);
         let sends = round.senders.contains(&me);
         let resends = is_late && sends && self.late.resends > 0 && self.late.steps > 0;
-        let is_whole = has_missed
-            || (keeps && self.late.has_missed)
-            || !overlaps
-            || round.plan.fragment.count() == 1;
+        let is_whole =
+            has_missed || self.late.has_missed || !overlaps || round.plan.fragment.count() == 1;
         match resends {
             true => self.late.resends -= 1,
             false => {
@@ -329,12 +322,10 @@ impl Worker {
                 }
             }
         }
-        let stays = keeps && before.as_ref().is_some_and(|last| last.step == step);
+        let stays = before.as_ref().is_some_and(|last| last.step == step);
         let usual_norm = match self.script.led_by(agreed).filter(|_| stays) {
             // The fastest scripts pause. Those that are behind would raise each other's limits meanwhile.
-            Some(outlook) => {
-                self.usual_norms.get(&Fragment::WHOLE).map(|norm| norm * outlook.noise_factor())
-            }
+            Some(outlook) => self.usual_norm.map(|norm| norm * outlook.noise_factor()),
             None => self.usual_norm(node, me, round.plan.fragment, steps),
         };
         Job {
@@ -354,7 +345,7 @@ impl Worker {
             steps_left,
             cut: if is_whole { round.plan.fragment.whole() } else { round.plan.fragment },
             usual_norm: usual_norm
-                .filter(|_| outlook.is_none() && !(keeps && self.script.is_near(step)))
+                .filter(|_| outlook.is_none() && !self.script.is_near(step))
                 .map(|norm| norm * Overlap::lag_factor(agreed, me)),
             weight: outlook.map(|outlook| self.script.weight(outlook)),
             member: me.0,
@@ -380,19 +371,15 @@ impl Worker {
         steps: u16,
     ) -> Option<f32> {
         if !node.neighbors.greeted().any(|(peer, _)| node.deciding.origin(peer).is_some()) {
-            self.usual_norms.clear();
+            self.usual_norm = None;
         }
         let recent = node.deciding.state().recent().map(|outcome| outcome.sparse());
         let norm = |outcome: &SparseOutcome| outcome.usual_norm(me, steps);
         // Norms fall with the learning rate. So after a change of the plan, another fragment tells more than an old record of this one.
-        let takes_any = node.run.config.keeps_late_steps;
-        let pass =
-            recent.clone().take(if takes_any { fragment.count().into() } else { usize::MAX });
+        let pass = recent.clone().take(fragment.count().into());
         let alike = pass.filter(|outcome| outcome.plan.fragment == fragment);
-        let found = alike.chain(recent.filter(|_| takes_any)).find_map(norm);
-        let key = if takes_any { Fragment::WHOLE } else { fragment };
-        self.usual_norms.extend(found.map(|norm| (key, norm)));
-        self.usual_norms.get(&key).copied()
+        self.usual_norm = alike.chain(recent).find_map(norm).or(self.usual_norm);
+        self.usual_norm
     }
 
     pub(super) fn on_trained(&mut self, node: Context<'_>, mut trained: Trained, now: Time) {
@@ -423,9 +410,7 @@ impl Worker {
             let steps_s = own_loop.map_or(took_s, |own| own.seconds).max(paced.as_secs_f64());
             self.pace.overhead_s = own_loop.map_or(0.0, |own| own.node_s);
             // A script has computed its first step before the run has begun for it.
-            let is_first = has_scripts
-                && node.run.config.keeps_late_steps
-                && self.stats.backward == u64::from(trained.steps);
+            let is_first = has_scripts && self.stats.backward == u64::from(trained.steps);
             self.pace.time_steps(
                 &Trained {
                     steps: trained.steps.saturating_sub(is_first.into()),
@@ -450,8 +435,7 @@ impl Worker {
                 self.patience.length_s =
                     self.pace.step_s.unwrap_or(0.0) * f64::from(self.script.length().unwrap_or(0));
                 // A short script and one with a gradient rate wait on purpose.
-                let may_hurry = node.run.config.keeps_late_steps
-                    && job.weight.is_none()
+                let may_hurry = job.weight.is_none()
                     && !matches!(node.run.config.clock, GradientClock::PerSecond(_));
                 self.patience.begin(agreed, &job, may_hurry, self.script.has_arrived(), until);
             }
@@ -512,8 +496,8 @@ impl Worker {
                 ratings,
                 is_harmed,
                 progress,
-                gain: own_loop.gain * u8::from(manifest.ruleset().sparse.stated_gains),
-                seeds: own_loop.seeds * u16::from(manifest.ruleset().sparse.stated_gains),
+                gain: own_loop.gain,
+                seeds: own_loop.seeds,
                 minibatch: own_loop.minibatch,
                 report: Report { loss, elapsed_s: elapsed_s as f32 },
             },
@@ -571,13 +555,9 @@ impl Worker {
                 Some(*id) == last.record && Some(*origin) == me && weight.counts()
             }) {
                 last.fate = LastRecord::Counted;
-            } else if matches!(finding, Some(Finding::Long | Finding::Opposed))
-                && (is_on_time || !run.config.keeps_late_steps)
-            {
+            } else if matches!(finding, Some(Finding::Long | Finding::Opposed)) && is_on_time {
                 last.fate = LastRecord::Refused;
-                if run.config.keeps_late_steps {
-                    self.overlap.drop_backlog();
-                }
+                self.overlap.drop_backlog();
             } else if !is_on_time {
                 self.stats.dropped += last.record.map_or(0, |id| id.len.into());
             }
@@ -615,13 +595,14 @@ fn is_called_as_heir(Context { run, deciding, .. }: Context<'_>) -> bool {
 /// a friend can replay them. Longer rounds let that friend catch up, and the run does not wait.
 fn replay_s(node @ Context { run, deciding, neighbors, .. }: Context<'_>) -> f64 {
     let height = deciding.certified();
-    let (manifest, keeps) = (&run.rules.manifest, run.config.keeps_late_steps);
+    let manifest = &run.rules.manifest;
     let is_alone =
         deciding.settings(height).is_some_and(|own| is_alone(node, &own.sparse().senders));
     let is_needed = manifest.has_references()
-        && match neighbors.is_one_behind(height) {
-            true => is_alone || (keeps && manifest.has_overlap() && manifest.has_scripts()),
-            false => is_alone && keeps && has_company(node),
+        && if neighbors.is_one_behind(height) {
+            is_alone || (manifest.has_overlap() && manifest.has_scripts())
+        } else {
+            is_alone && has_company(node)
         };
     if is_needed { REPLAY_S + 2.0 * neighbors.round_trip_s() } else { 0.0 }
 }

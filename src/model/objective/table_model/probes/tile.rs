@@ -33,9 +33,9 @@ impl<S: Simd> Tile<S> {
                 vector[lane] = *feature;
             }
             let (output, target) = match model.goal(table, row) {
-                Goal::Class(class, _) | Goal::UnitVector(class) => (class, 1.0),
+                Goal::Class(class) | Goal::UnitVector(class) => (class, 1.0),
                 Goal::Number(number) => (0, number),
-                Goal::Sign(class, _) => (0, if class == 1 { -1.0 } else { 1.0 }),
+                Goal::Sign(class) => (0, if class == 1 { -1.0 } else { 1.0 }),
             };
             cast_slice_mut(&mut targets)[output * S::F32_LANES + lane] = target;
         }

@@ -1,23 +1,26 @@
-//! Pins the bytes that protocol 20 has added to those in `golden`. They are written by hand, field by field.
+//! Pins bytes that data directories and tickets hold. They are written by hand, field by field.
 //!
-//! Whole runs, with their chain digests and snapshots, are pinned in the simulator's `released` tests.
+//! Whole logs, with their chain digests and snapshots, are pinned in `src/simulator/released.rs`.
 
 use std::num::NonZeroU64;
 
 use rumormill::base::codec;
 use rumormill::base::id::{NodeId, RunId};
 use rumormill::base::keys::{Keys, Signature};
-use rumormill::consensus::blob::{Blob, BlobId, Piece};
+use rumormill::consensus::blob::{Blob, BlobId};
 use rumormill::consensus::block::Control;
 use rumormill::consensus::ticket::{Guest, Revocation, Terms};
 use rumormill::protocol::Commitment;
-use rumormill::protocol::message::{Frame, Misfit, Part, Refusal, Request, Response, Transfer};
+use rumormill::run::credit::Credit;
 use rumormill::run::manifest::Manifest;
+use rumormill::run::name::SignedName;
 use rumormill::run::stopping::Report;
 use rumormill::sparse::plan::Timing;
+use rumormill::sparse::progress::Progress;
 use rumormill::sparse::ratings::Ratings;
+use rumormill_node::project::listing::Listing;
 
-/// A manifest with a script and buffers, as it is hashed and sent.
+/// A manifest with a script and buffers, as it is hashed.
 const MANIFEST: &str = concat!(
     r#"{"version":20,"name":"n","seed":1,"model":"script","data":"d","data_hash":"","base_hash":"","data_mode":"private","#,
     r#""shards":"public","rounds":20,"time_limit_ms":9,"rounds_per_height":1,"batch":1,"step_24":7,"decay_from_permille":700,"#,
@@ -28,32 +31,16 @@ const MANIFEST: &str = concat!(
     r#""monna":true}}"#
 );
 
+/// One with overlap, frozen parameters, early votes, shared code and the tickets of an earlier run.
+const LATER_MANIFEST: &str = include_str!("../fixtures/released/0.4.0/manifest.json");
+
 #[test]
-fn a_manifest_is_hashed_as_its_json_and_travels_in_an_envelope() {
-    let manifest: Manifest = serde_json::from_str(MANIFEST).unwrap();
-    assert_eq!(manifest.check(), Ok(()));
-    assert_eq!(manifest.run_id().0, blake3::derive_key("rumormill v1 run", MANIFEST.as_bytes()));
-    let number = |value: u16| [&[251][..], &value.to_le_bytes()].concat();
-    let envelope = [
-        &b"\x14\x01n\x01\x06script\x01d\0\0\0\x03all"[..],
-        &number(400),
-        &[8],
-        &number(4096),
-        &[1, 2],
-        &number(256),
-        &[252, 0, 0, 64, 0, 0],
-        &number(700),
-        &[0],
-        &number(MANIFEST.len() as u16),
-        MANIFEST.as_bytes(),
-        &[0, 20],
-        &number(950),
-        &[0, 1, 1, 1],
-        &[0; 33],
-        &number(3600),
-        &[252, 0x80, 0x51, 1, 0, 0, 0, 0],
-    ];
-    assert_eq!(codec::encode(&manifest), envelope.concat());
+fn a_manifest_is_hashed_as_its_json() {
+    for json in [MANIFEST, LATER_MANIFEST.trim_end()] {
+        let manifest: Manifest = serde_json::from_str(json).unwrap();
+        assert_eq!(manifest.check(), Ok(()));
+        assert_eq!(manifest.run_id().0, blake3::derive_key("rumormill v1 run", json.as_bytes()));
+    }
 }
 
 #[test]
@@ -89,48 +76,31 @@ fn a_record_is_named_by_the_merkle_root_of_its_pieces() {
 }
 
 #[test]
-fn transfers_are_their_fields_in_order() {
-    let id = BlobId { height: 5, len: 300, root: [9; 32] };
-    let piece = Piece { id, index: 2, proof: vec![[8; 32]], bytes: vec![7, 6] };
-    let named = [&[5, 251, 44, 1][..], &[9; 32]].concat();
-    for (transfer, before, after) in [
-        (Transfer::Have(vec![(id, vec![0b101])]), &[3, 0, 1][..], vec![1, 5]),
-        (Transfer::Ask(vec![id]), &[3, 1, 1], vec![]),
-        (Transfer::Want(vec![(id, vec![4, 0])]), &[3, 2, 1], vec![2, 4, 0]),
-        (Transfer::Piece(piece), &[3, 3], [&[2, 1][..], &[8; 32], &[2, 7, 6]].concat()),
-    ] {
-        assert_eq!(Frame::Transfer(transfer).encode(), [before, &named, &after].concat());
-    }
+fn the_commitment_of_a_script_ends_with_its_progress() {
+    let before = [&[9; 32][..], &[2, 1], &[0; 24], &[128; 16]].concat();
+    let after = [0, 2, 3, 1, 0, 0, 255, 255, 255, 255, 7, 0, 0, 0];
+    let bytes = [&before[..], &after].concat();
+    let commitment = Commitment::decode(&bytes).unwrap();
+    let progress = Progress { phase: 2, done: 259, left: None, frozen: 7, has_exited: false };
+    assert_eq!((commitment.progress, commitment.encode()), (Some(progress), bytes));
 }
 
 #[test]
-fn requests_and_responses_keep_their_numbers() {
-    let checkpoint = |part| Request::Checkpoint { certified: 16, part, offset: 0 };
-    for (request, bytes) in [
-        (checkpoint(Part::Pieces), &[4, 16, 3, 0][..]),
-        (checkpoint(Part::DataPieces), &[4, 16, 4, 0]),
-        (Request::Addresses, &[7]),
-        (Request::Summary("{}".into()), b"\x08\x02{}"),
-        (Request::Unfit(Misfit::Columns), &[9, 0]),
-        (Request::Unfit(Misfit::Labels), &[9, 1]),
-        (Request::Unfit(Misfit::Data), &[9, 2]),
-        (Request::Unfit(Misfit::Model), &[9, 3]),
-    ] {
-        assert_eq!(request.encode(), bytes, "{request:?}");
-    }
-    let addresses = Response::Addresses(vec![(NodeId([1; 32]), vec![vec![4]])]);
-    for (response, bytes) in [
-        (Response::Private, &[8][..]),
-        (addresses, &[&[9, 1][..], &[1; 32], &[1, 1, 4]].concat()),
-        (Response::Refused(Refusal::Foreign), &[10, 0]),
-        (Response::Refused(Refusal::UsedUp), &[10, 1]),
-        (Response::Refused(Refusal::Expired), &[10, 2]),
-        (Response::Refused(Refusal::Withdrawn), &[10, 3]),
-        (Response::Refused(Refusal::Removed), &[10, 4]),
-        (Response::Gathering { outline: Some("{}".into()), missing: 2 }, b"\x0b\x01\x02{}\x02"),
-    ] {
-        assert_eq!(response.encode(), bytes, "{response:?}");
-    }
+fn names_and_credits_keep_their_bytes() {
+    let keys = Keys::simulated(0);
+    let Signature(signature) = keys.sign(&blake3::derive_key("rumormill v21 name", b"\x03Ben\x02"));
+    let bytes = [&keys.id().0[..], b"\x03Ben\x02", &signature].concat();
+    assert_eq!(codec::encode(&SignedName::new(&keys, "Ben".into(), 2)), bytes);
+    assert_eq!(codec::encode(&Credit { steps: 300, left_out: 2 }), [251, 44, 1, 2]);
+}
+
+#[test]
+fn a_listing_is_its_json() {
+    let files = r#"[{"path":"a/b.py","len":3},{"path":"go.sh","len":1,"is_executable":true}]"#;
+    let pieces = blake3::hash(b"abcd");
+    let text =
+        format!(r#"{{"command":["./go.sh"],"files":{files},"packed":1,"pieces":"{pieces}"}}"#);
+    assert_eq!(serde_json::to_string(&Listing::parse(text.as_bytes()).unwrap()).unwrap(), text);
 }
 
 #[test]
@@ -145,13 +115,12 @@ fn passes_and_revocations_are_signed_over_these_statements() {
     let pass = Guest::new(&run, &creator, ticket.clone(), terms).pass(&bearer);
     let issued = [&run.0[..], &key.0, &[3, 0], &5_u64.to_le_bytes()];
     let bytes = [
-        &[6][..],
-        &key.0,
+        &key.0[..],
         &[252, 3, 0, 5, 0],
         &signed(&creator, "rumormill v3 ticket", &issued),
         &signed(&ticket, "rumormill v20 pass", &[&bearer.0]),
     ];
-    assert_eq!(Request::Pass(pass).encode(), bytes.concat());
+    assert_eq!(codec::encode(&pass), bytes.concat());
     let signature = signed(&creator, "rumormill v20 revocation", &[&run.0, &key.0]);
     let revocation = Control::Revoke(Revocation::new(&run, &creator, key));
     assert_eq!(codec::encode(&revocation), [&[3][..], &key.0, &signature].concat());
