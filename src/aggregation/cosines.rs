@@ -18,7 +18,7 @@
 use super::opposition::Opposition;
 use super::sums::Window;
 use super::trust::AVERAGING_CLIP;
-use super::{Aggregator, Choice, Limits, Momenta, Reputation, upper_median, weighted_sum};
+use super::{Aggregator, Choice, Combination, Momenta, Reputation, upper_median};
 use crate::base::id::Origin;
 
 /// The standard deviation of the cosine of two unrelated minibatches' gradients. More slots do not lower it.
@@ -97,11 +97,8 @@ impl Aggregator for Cosines {
         Some(AVERAGING_CLIP)
     }
 
-    /// A slot that has lost members is noisier than the others. Dividing by the root of their number
-    /// gives all slots the same noise, and the update is normalized anyway.
-    #[inline]
-    fn combine(&self, values: &[(Origin, f64)], weights: &[f64], limits: Limits) -> Option<f64> {
-        weighted_sum(values, weights, limits).map(|(sum, members)| sum / members * members.sqrt())
+    fn combination(&self) -> Combination {
+        Combination::EvenNoise
     }
 
     fn choose(&self, momenta: &Momenta<'_>, faulty: usize) -> Choice {

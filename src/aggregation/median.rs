@@ -2,21 +2,26 @@
 //!
 //! It limits the damage, but it is not a full defense: at a low signal-to-noise ratio it biases every step.
 
-use super::{Aggregator, Limits, sorted};
+use super::{Aggregator, Combination, sorted};
 use crate::base::id::Origin;
 
 /// The coordinate median.
 pub(super) struct Median;
 
 impl Aggregator for Median {
-    fn combine(&self, values: &[(Origin, f64)], weights: &[f64], _: Limits) -> Option<f64> {
-        let sorted = sorted(values, weights);
-        let middle = sorted.len() / 2;
-        match sorted.len() {
-            0 => None,
-            n if n % 2 == 1 => Some(sorted[middle]),
-            _ => Some((sorted[middle - 1] + sorted[middle]) / 2.0),
-        }
+    fn combination(&self) -> Combination {
+        Combination::Median
+    }
+}
+
+/// The median of a slot's values that have weight.
+pub(super) fn of_slot(values: &[(Origin, f64)], weights: &[f64]) -> Option<f64> {
+    let sorted = sorted(values, weights);
+    let middle = sorted.len() / 2;
+    match sorted.len() {
+        0 => None,
+        n if n % 2 == 1 => Some(sorted[middle]),
+        _ => Some((sorted[middle - 1] + sorted[middle]) / 2.0),
     }
 }
 

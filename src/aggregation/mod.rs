@@ -23,6 +23,7 @@
 //! | `trust` | size and agreement with the others | the mean of clipped values | |
 //! | `stack` | the same, then how often among the nearest | the weighted mean of clipped values | |
 
+mod combination;
 mod cosines;
 mod gate;
 mod geometric;
@@ -43,6 +44,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::base::id::{Origin, Round};
 
+pub use combination::{Combination, Combining};
 pub use cosines::Cosines;
 pub use monna::Monna;
 pub use opposition::Opposition;
@@ -180,17 +182,15 @@ pub trait Aggregator: Sync {
         None
     }
 
-    /// The value of a slot from its origins' values: the weighted mean, unless the rule says
-    /// otherwise. `None` when no origin with a positive weight has a value.
+    /// How the values of a slot are combined.
+    fn combination(&self) -> Combination {
+        Combination::WeightedMean
+    }
+
+    /// The value of a slot from its origins' values. `None` when no origin with a positive weight
+    /// has a value.
     fn combine(&self, values: &[(Origin, f64)], weights: &[f64], limits: Limits) -> Option<f64> {
-        let mut sum = 0.0;
-        let mut weight = 0.0;
-        for &(origin, value) in values {
-            let share = weights[origin.index()];
-            sum += share * value.clamp(-limits.clip, limits.clip);
-            weight += share;
-        }
-        (weight > 0.0).then(|| sum / weight)
+        self.combination().of(values, weights, limits)
     }
 
     /// Writes the value of each slot of a round of SPSA: that of [`Aggregator::combine`], unless the
@@ -230,19 +230,6 @@ fn sorted(values: &[(Origin, f64)], weights: &[f64]) -> Vec<f64> {
     let mut sorted: Vec<f64> = counted.map(|&(_, value)| value).collect();
     sorted.sort_by(f64::total_cmp);
     sorted
-}
-
-/// The weighted sum of a slot's clipped values, and the number of those that have weight. `None` if there is none.
-#[inline]
-fn weighted_sum(values: &[(Origin, f64)], weights: &[f64], limits: Limits) -> Option<(f64, f64)> {
-    let mut sum = 0.0;
-    let mut members = 0.0;
-    for &(origin, value) in values {
-        let weight = weights[origin.index()];
-        sum += weight * value.clamp(-limits.clip, limits.clip);
-        members += f64::from(u8::from(weight > 0.0));
-    }
-    (members > 0.0).then_some((sum, members))
 }
 
 /// The median; of an even number of values, the higher middle one. `None` without values.

@@ -18,7 +18,7 @@
 
 use super::sums::Window;
 use super::trust::{AVERAGING_CLIP, put_out};
-use super::{Aggregator, Choice, Limits, Momenta, weighted_sum};
+use super::{Aggregator, Choice, Combination, Momenta};
 use crate::base::id::Origin;
 
 /// A member needs this part of the median score, in the long run.
@@ -36,10 +36,8 @@ impl Aggregator for Monna {
         Some(AVERAGING_CLIP)
     }
 
-    /// A member's weight scales its values down, also in a slot that only it has filled.
-    #[inline]
-    fn combine(&self, values: &[(Origin, f64)], weights: &[f64], limits: Limits) -> Option<f64> {
-        weighted_sum(values, weights, limits).map(|(sum, members)| sum / members)
+    fn combination(&self) -> Combination {
+        Combination::ScaledMean
     }
 
     fn choose(&self, momenta: &Momenta<'_>, faulty: usize) -> Choice {

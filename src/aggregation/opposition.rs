@@ -6,7 +6,7 @@
 //! that sum is clearly negative.
 
 use super::cosines::{self, Cosines, median_variance};
-use super::{Aggregator, Choice, Limits, Momenta, Reputation, upper_median};
+use super::{Aggregator, Choice, Combination, Momenta, Reputation, upper_median};
 use crate::base::id::Origin;
 
 /// The lowest sum of weighted scores with which a member counts: four rounds against an agreement of 0.1.
@@ -58,9 +58,8 @@ impl Aggregator for Opposition {
         Cosines.clip()
     }
 
-    #[inline]
-    fn combine(&self, values: &[(Origin, f64)], weights: &[f64], limits: Limits) -> Option<f64> {
-        Cosines.combine(values, weights, limits)
+    fn combination(&self) -> Combination {
+        Cosines.combination()
     }
 
     fn choose(&self, momenta: &Momenta<'_>, faulty: usize) -> Choice {

@@ -3,21 +3,26 @@
 //! A slot has the values of only `k` of `n` origins. At each end, `⌈k f / n⌉` values are cut: the share that may be
 //! faulty. At least one value is left, so three values give the median.
 
-use super::{Aggregator, Limits, sorted};
+use super::{Aggregator, Combination, sorted};
 use crate::base::id::Origin;
 
 /// The trimmed mean.
 pub(super) struct TrimmedMean;
 
 impl Aggregator for TrimmedMean {
-    fn combine(&self, values: &[(Origin, f64)], weights: &[f64], limits: Limits) -> Option<f64> {
-        let sorted = sorted(values, weights);
-        let origins = weights.iter().filter(|&&weight| weight > 0.0).count();
-        let most = sorted.len().checked_sub(1)? / 2;
-        let cut = (sorted.len() * limits.faulty).div_ceil(origins).min(most);
-        let middle = &sorted[cut..sorted.len() - cut];
-        Some(middle.iter().sum::<f64>() / middle.len() as f64)
+    fn combination(&self) -> Combination {
+        Combination::TrimmedMean
     }
+}
+
+/// The trimmed mean of a slot's values that have weight, if `faulty` origins may lie.
+pub(super) fn of_slot(values: &[(Origin, f64)], weights: &[f64], faulty: usize) -> Option<f64> {
+    let sorted = sorted(values, weights);
+    let origins = weights.iter().filter(|&&weight| weight > 0.0).count();
+    let most = sorted.len().checked_sub(1)? / 2;
+    let cut = (sorted.len() * faulty).div_ceil(origins).min(most);
+    let middle = &sorted[cut..sorted.len() - cut];
+    Some(middle.iter().sum::<f64>() / middle.len() as f64)
 }
 
 #[cfg(test)]

@@ -19,6 +19,7 @@ mod agreed;
 mod blobs;
 mod blocks;
 mod config;
+pub mod decided;
 mod deciding;
 mod exchange;
 mod in_process;

@@ -6,6 +6,7 @@ use derive_more::Add;
 use serde::{Deserialize, Serialize};
 use thiserror::Error;
 
+use super::decided::decision::Decision;
 use super::{Passed, Snapshot, StoredHeight};
 use crate::base::id::{Height, NodeId, Origin, Round};
 use crate::base::time::Time;
@@ -156,7 +157,7 @@ pub enum Entry {
     /// The first entry of a log whose older history was dropped. The headers are those of all earlier heights that
     /// changed the voters.
     Snapshot(Box<Snapshot>, Vec<Header>),
-    /// A certified height without a verdict.
+    /// A certified height without a verdict or a decision. Only logs of released protocols have it.
     Certified(CertifiedBlock),
     /// Other voters' ballots in a decision, before this node says something that follows from them. After a restart, nobody
     /// else may be there to repeat them.
@@ -168,6 +169,16 @@ pub enum Entry {
     },
     /// A certified height with its verdict. Only logs of format 05 have it.
     Judged(StoredHeight),
+    /// A certified height of projected gradients, with what it has decided.
+    Decided(CertifiedBlock, Arc<Decision>),
+    /// The point that a black box's search has reached. It comes before its height's
+    /// [`Entry::Decided`]. It is as large as the model, so a log need keep only the last one.
+    Point {
+        /// The height.
+        height: u64,
+        /// The model's coordinates after it.
+        coordinates: Vec<f64>,
+    },
 }
 
 /// What a neighbor did wrong.

@@ -42,6 +42,16 @@ impl Protocol {
                 self.restore_height(&block.into(), following, load, &mut effects)?
             }
             Entry::Judged(height) => self.restore_height(&height, following, load, &mut effects)?,
+            Entry::Decided(block, decision) => {
+                let height = block.height;
+                self.restore_height(&block.into(), following, load, &mut effects)?;
+                if self.state().last_decision() != Some(&decision) {
+                    return Err(Offence::FalseHistory(format!(
+                        "the decision on height {height} does not follow from its records"
+                    )));
+                }
+            }
+            Entry::Point { .. } => {}
             Entry::Snapshot(snapshot, handovers) => {
                 self.deciding.build_on(&mut self.run.rules, *snapshot, handovers)?;
                 self.tell(Notice::Snapshot, Time::ZERO, &mut effects);

@@ -1,6 +1,7 @@
 //! What a run is to all its members.
 
 use std::fmt::Debug;
+use std::sync::Arc;
 
 use super::agreed::{HeightOutcome, HeightSettings, MethodSettings};
 use super::run_state::{RunState, SNAPSHOT_LEN_MAX};
@@ -55,7 +56,7 @@ pub(super) trait MethodRules: Debug + Send + Sync {
     }
 
     /// The outcome in the stored verdict on a decided height. `None` if it does not fit the height.
-    fn read_verdict(&self, _: &HeightSettings, _: &Ledger, _: &[u8]) -> Option<HeightOutcome> {
+    fn read_verdict(&self, _: &Manifest, _: &HeightSettings, _: &Ledger, _: &[u8]) -> Option<HeightOutcome> {
         None
     }
 
@@ -101,7 +102,7 @@ pub struct Rules {
     pub genesis_id: RunId,
     /// How members sign.
     pub scheme: Scheme,
-    pub(super) method: &'static dyn MethodRules,
+    pub(super) method: Arc<dyn MethodRules>,
     pub(super) shape: Shape,
 }
 
@@ -109,7 +110,7 @@ impl Rules {
     pub(super) fn new(
         manifest: Manifest,
         scheme: Scheme,
-        method: &'static dyn MethodRules,
+        method: Arc<dyn MethodRules>,
     ) -> Rules {
         let (id, ticket_id, shape) =
             (manifest.run_id(), manifest.ticket_id(), method.shape(&manifest));

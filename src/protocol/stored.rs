@@ -40,15 +40,15 @@ impl Entry {
     /// Its block, if it is a certified height.
     pub fn block(&self) -> Option<&CertifiedBlock> {
         match self {
-            Entry::Certified(block) | Entry::Judged(StoredHeight { block, .. }) => Some(block),
+            Entry::Certified(block) | Entry::Decided(block, _) | Entry::Judged(StoredHeight { block, .. }) => Some(block),
             _ => None,
         }
     }
 
-    /// The certified height that it is.
+    /// The certified height that it is, as neighbors get it. They derive its decision themselves.
     pub fn into_height(self) -> Option<StoredHeight> {
         match self {
-            Entry::Certified(block) => Some(block.into()),
+            Entry::Certified(block) | Entry::Decided(block, _) => Some(block.into()),
             Entry::Judged(height) => Some(height),
             _ => None,
         }
@@ -56,7 +56,7 @@ impl Entry {
 }
 
 impl Response {
-    /// The answer with these heights. Without verdicts, released nodes can read it.
+    /// The answer with these heights.
     pub fn of_heights(heights: Vec<StoredHeight>) -> Response {
         match heights.iter().all(|height| height.verdict.is_empty()) {
             true => Response::History(heights.into_iter().map(|height| height.block).collect()),

@@ -57,10 +57,6 @@ pub struct SubspaceRuleset {
     pub bounded_records: bool,
     /// Audits return to doubtful members, and exclude only beyond doubt.
     pub repeated_audits: bool,
-    /// A round of single steps waits for the probes of its own node.
-    pub awaited_probes: bool,
-    /// A round of local steps does not run out of patience while records of more members arrive.
-    pub awaited_arrivals: bool,
     /// Honest members that are unlucky or noisy keep their weight, and a run of single steps waits longer for a lower loss.
     pub noise_tolerance: bool,
 }
@@ -97,8 +93,6 @@ impl Ruleset {
             common_slots: 0,
             bounded_records: true,
             repeated_audits: true,
-            awaited_probes: true,
-            awaited_arrivals: true,
             noise_tolerance: true,
         },
         sparse: SparseRuleset { stored_verdicts: true, excused_leads: true },

@@ -22,7 +22,7 @@ pub struct SparseSettings {
 }
 
 /// What later rounds need to know of a certified one. It is hashed into the chain.
-#[derive(Clone, Debug, PartialEq)]
+#[derive(Clone, Debug, PartialEq, Encode, Decode)]
 pub struct SparseOutcome {
     /// The plan of this round. In a run with references, it has the steps of the update, and ends at the run's present step.
     pub plan: Plan,

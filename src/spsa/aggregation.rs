@@ -9,10 +9,12 @@
 
 use std::sync::Arc;
 
+use bincode::{Decode, Encode};
+
 use super::deal::Deal;
 use super::lb8::{self, Histogram};
 use super::update::{self, CLIP, RoundUpdate};
-use crate::aggregation::{BlockValues, Choice, Limits, Momenta, ProbedRound, RoundRecords, Rule};
+use crate::aggregation::{Aggregator, BlockValues, Choice, Limits, Momenta, ProbedRound, RoundRecords, Rule};
 use crate::base::float::pow2_f64;
 use crate::base::id::{Origin, Slot};
 use crate::model::direction::PAGE_SLOTS;
@@ -26,6 +28,32 @@ pub(crate) const SIZED_MIN: usize = 8;
 /// weight down to this reputation.
 const SMALL: usize = 4;
 const SMALL_REPUTATION_MIN: f64 = -0.25;
+
+/// The size to which the records of a round are scaled down.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Encode, Decode)]
+pub enum SizeLimit {
+    /// That of the usual record.
+    Median,
+    /// That of the largest one. Only records that are too short to have a size are clipped then.
+    Largest,
+    /// None.
+    Unlimited,
+}
+
+impl SizeLimit {
+    /// The limit in a run with this number of origins.
+    pub fn of(manifest: &Manifest, origins: usize) -> SizeLimit {
+        if manifest.subspace.overrides.is_unclipped {
+            SizeLimit::Unlimited
+        } else if manifest.balance.is_some() && origins == 2 {
+            // Neither of two members can outvote the other. Clipping would only let the one whose
+            // rows are learned first hold the other back.
+            SizeLimit::Largest
+        } else {
+            SizeLimit::Median
+        }
+    }
+}
 
 /// The decoded records of a round.
 pub struct Values {
@@ -41,7 +69,7 @@ pub struct Values {
 impl Values {
     /// Decodes the members' bytes, which have the scale `2^exponent`. Members are in roster order.
     pub fn new(
-        manifest: &Manifest,
+        limit: SizeLimit,
         deal: Deal,
         exponent: i32,
         bytes: &[(Origin, &[u8])],
@@ -51,14 +79,12 @@ impl Values {
         let sizes = Vec::from_iter(histograms.iter().map(size));
         let mut sorted = Vec::from_iter(sizes.iter().flatten().copied());
         sorted.sort_by(f64::total_cmp);
-        // Neither of two members can outvote the other. Clipping would only let the one whose rows
-        // are learned first hold the other back.
-        let is_pair = manifest.balance.is_some() && deal.origins() == 2;
-        let last = sorted.len().saturating_sub(1);
-        let usual = match sorted.get(if is_pair { last } else { last / 2 }) {
-            Some(&median) if !manifest.subspace.overrides.is_unclipped => median,
-            _ => f64::from(f32::MAX),
+        let usual = match limit {
+            SizeLimit::Median => sorted.get(sorted.len().saturating_sub(1) / 2),
+            SizeLimit::Largest => sorted.last(),
+            SizeLimit::Unlimited => None,
         };
+        let usual = usual.copied().unwrap_or(f64::from(f32::MAX));
         let mut all = Histogram::default();
         let mut records = Vec::with_capacity(bytes.len());
         for ((&(origin, bytes), histogram), size) in bytes.iter().zip(&histograms).zip(sizes) {
@@ -138,13 +164,12 @@ impl Values {
     /// What the round adds to the model, with the weights of `choice`. Up to `faulty` members may lie.
     pub fn update(
         &self,
-        manifest: &Manifest,
+        rule: &dyn Aggregator,
         Choice { weights, trust }: Choice,
         faulty: usize,
         learning_rate: f64,
         is_decided: bool,
     ) -> RoundUpdate {
-        let rule = manifest.rule();
         let typical = f64::from(self.typical) * self.unit;
         let clip = rule.clip().map_or(f64::INFINITY, |clip| clip * typical);
         let mut averages = vec![None; self.deal.slots()];
@@ -152,7 +177,7 @@ impl Values {
         let blocks = &self.blocks();
         let round = ProbedRound { round: self.deal.round(), is_decided, blocks, unit: self.unit };
         rule.combine_round(round, &weights, limits, &mut averages);
-        RoundUpdate { pages: update::normalized(&averages, learning_rate), weights, trust }
+        RoundUpdate { pages: update::normalized(&averages, learning_rate), weights, trust, faulty }
     }
 }
 
@@ -254,7 +279,7 @@ mod tests {
         let active = Vec::from_iter(bytes.iter().map(|(origin, _)| *origin));
         let table = Table::new(manifest, active.len(), 48);
         let deal = Deal::new(table, &manifest.draws(), Round(0), active.len(), &active);
-        Values::new(manifest, deal, exponent, &bytes)
+        Values::new(SizeLimit::Median, deal, exponent, &bytes)
     }
 
     #[test]
@@ -291,7 +316,7 @@ mod tests {
                 let faulty = manifest.faulty_of(origins);
                 let candidates = Candidates { origins, faulty, excluded: &[], reputation: &[], rejected: &[], weights: &[] };
                 let choice = choose(&manifest, &[&values.sums()], candidates);
-                let update = values.update(&manifest, choice, faulty, 1.0, true);
+                let update = values.update(manifest.rule(), choice, faulty, 1.0, true);
                 prop_assert!(update.weights.iter().chain(&update.trust).all(|value| value.is_finite()));
                 prop_assert!(update.length(1).1 <= CLIP * CLIP);
             }

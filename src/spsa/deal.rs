@@ -5,16 +5,18 @@
 //! own column and of a few others, which shift from row to row. So equally many members share each
 //! slot, a liar has none to itself, and a member is compared with many others in every round.
 
+use bincode::{Decode, Encode};
+
 use crate::base::id::{Origin, Round, RunId, Slot};
 use crate::base::sample::KeyedRng;
 use crate::model::direction::PAGE_SLOTS;
-use crate::run::manifest::Manifest;
+use crate::run::manifest::{Manifest, SLOTS_MAX};
 
 /// Blocks are short enough for this number of rows, so that partners change within a round.
 const ROWS_MIN: usize = 8;
 
 /// The shape of the table in all rounds of a height.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Encode, Decode)]
 pub struct Table {
     /// The slots from which blocks are drawn. An update costs a pass for each of their pages.
     slots: usize,
@@ -51,6 +53,15 @@ impl Table {
         Table { slots, rows, columns, shared, block }
     }
 
+    /// Whether a round can be dealt by this table.
+    pub fn is_valid(&self) -> bool {
+        let Table { slots, rows, columns, shared, block } = *self;
+        let is_in_range = |number: &usize| (1..=SLOTS_MAX as usize).contains(number);
+        [slots, rows, columns, block].iter().all(is_in_range)
+            && (1..=columns).contains(&shared)
+            && self.directions() <= slots
+    }
+
     /// The probes of a member in a round.
     pub fn probes(&self) -> usize {
         self.rows * self.shared * self.block
@@ -74,11 +85,6 @@ pub struct Deal {
 }
 
 impl Deal {
-    /// The number of origins in the roster.
-    pub(super) fn origins(&self) -> usize {
-        self.columns.len()
-    }
-
     /// Deals a round to `roster_len` origins. Those that are not `active` share a column with another.
     pub fn new(
         table: Table,

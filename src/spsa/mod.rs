@@ -27,6 +27,7 @@ pub mod keeping_up;
 pub mod lb8;
 pub mod monna;
 pub mod probe;
+pub mod outcome;
 pub mod rating;
 pub mod row_parts;
 pub mod size;

@@ -51,6 +51,8 @@ pub struct RoundUpdate {
     /// How much every origin agrees with the others, from −1 to 1; empty where the rule compares
     /// no origins. The digest chain does not cover it.
     pub trust: Vec<f64>,
+    /// The number of origins that may have lied.
+    pub faulty: usize,
 }
 
 impl RoundUpdate {

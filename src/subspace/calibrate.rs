@@ -15,7 +15,7 @@ use crate::spsa::size::RoundPlan;
 use crate::spsa::update::damping;
 use crate::subspace::projected_gradient::Gradient;
 use crate::subspace::projection::{by_gradient, projected_gradients};
-use crate::subspace::round::{MemberUpdates, OuterStep, SlotOrder, mean_update};
+use crate::subspace::round::{Dealing, MemberUpdates, OuterStep, SlotOrder, mean_update};
 use crate::subspace::second_moment::SecondMoment;
 
 /// The largest number of rounds in [`RangeTest::step`].
@@ -155,7 +155,7 @@ impl<'a> RangeTest<'a> {
     ) -> RangeTest<'a> {
         let run = RunId(blake3::derive_key("rumormill v2 scale", manifest.base_hash.as_bytes()));
         let basis = Basis { draws: run, ..manifest.basis() };
-        let slot_order = SlotOrder::new(manifest, &run, Round(0), 1, &[Origin(0)]);
+        let slot_order = SlotOrder::new(Dealing::of(manifest), &run, Round(0), 1, &[Origin(0)]);
         let plan = RoundPlan::new(manifest, manifest.founders.count(), None);
         // Costly probes are as few as in the subspace method. Cheap ones are those of a whole round.
         let is_cheap = manifest.has_cheap_probes() && objective.batched_probes().is_some();

@@ -63,7 +63,7 @@ pub struct Distance {
 }
 
 /// Sums over the updates of a run. Lengths are root mean squares over the parameters.
-#[derive(Clone, Copy, Debug, Default, PartialEq)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, bincode::Encode, bincode::Decode)]
 pub struct Lengths {
     /// The sum of squared lengths.
     pub squares: f64,

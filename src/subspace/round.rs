@@ -29,18 +29,21 @@
 //! # Momentum
 //!
 //! With local steps, an update goes on in later rounds. After `a` further rounds, the model contains `1 + m + … + m^(a+1)`
-//! times the update (Nesterov's momentum, [`momentum_factor`]). So momentum has no state of its own.
+//! times the update (Nesterov's momentum, [`OuterMomentum`](super::outer_momentum::OuterMomentum)). So momentum has no state of its own.
 
 use std::ops::Range;
 use std::sync::Arc;
 
+use bincode::{Decode, Encode};
+
 use super::black_box;
-use crate::aggregation::{Choice, Limits, RoundRecords, RoundValues};
+use crate::aggregation::{Aggregator, Choice, Limits, RoundRecords, RoundValues};
 use crate::base::id::{Origin, Round, RunId, Slot};
 use crate::base::sample::KeyedRng;
 use crate::model::direction::PAGE_SLOTS;
 use crate::model::params::coefficients;
-use crate::run::manifest::Manifest;
+use crate::run::manifest::{Manifest, SLOTS_MAX};
+use crate::spsa::lb8;
 use crate::spsa::aggregation::SIZED_MIN;
 use crate::spsa::update::{self, CLIP, RoundUpdate};
 
@@ -63,31 +66,57 @@ enum Deal {
     Table { columns: usize, shared: usize },
 }
 
+/// How the slots of all rounds are dealt.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Encode, Decode)]
+pub struct Dealing {
+    slots: u32,
+    is_shuffled: bool,
+    /// The slots with which all assignments begin, unless they interleave.
+    common: u32,
+    /// The members that share each slot, if assignments interleave.
+    shared: Option<u16>,
+}
+
+impl Dealing {
+    /// That of a run.
+    pub fn of(manifest: &Manifest) -> Dealing {
+        let interleaves = manifest.interleaves_assignments() || manifest.is_black_box();
+        Dealing {
+            slots: manifest.subspace.slots_per_round,
+            // The first slots of a page are orthogonal even in few parameters.
+            is_shuffled: !manifest.is_black_box(),
+            common: manifest.common_slots(),
+            shared: interleaves.then_some(manifest.subspace.redundancy),
+        }
+    }
+
+    /// Whether a round can be dealt in this way.
+    pub fn is_valid(&self) -> bool {
+        self.common < self.slots && self.slots <= SLOTS_MAX && self.shared != Some(0)
+    }
+}
+
 impl SlotOrder {
     /// Deals the slots of a round to `roster_len` origins. The `active` ones are expected to work.
     pub fn new(
-        manifest: &Manifest,
+        Dealing { slots, is_shuffled, common, shared }: Dealing,
         run: &RunId,
         round: Round,
         roster_len: usize,
         active: &[Origin],
     ) -> SlotOrder {
-        let slots = manifest.subspace.slots_per_round;
         let mut rng = KeyedRng::new("rumormill v1 deal", run, &[&round.0.to_le_bytes()]);
         let mut order: Vec<u32> = (0..slots).collect();
-        // The first slots of a page are orthogonal even in few parameters.
-        if !manifest.is_black_box() {
+        if is_shuffled {
             rng.shuffle(&mut order);
         }
         let mut members: Vec<u16> = active.iter().map(|origin| origin.0).collect();
         rng.shuffle(&mut members);
-        let (common, columns) = (manifest.common_slots() as usize, members.len().max(1));
-        let (deal, places) = match manifest.interleaves_assignments() || manifest.is_black_box() {
-            true => (
-                Deal::Table { columns, shared: columns.min(manifest.subspace.redundancy.into()) },
-                columns,
-            ),
-            false => (Deal::Cycle { common }, slots as usize - common),
+        let common = common as usize;
+        let columns = members.len().max(1);
+        let (deal, places) = match shared {
+            Some(shared) => (Deal::Table { columns, shared: columns.min(shared.into()) }, columns),
+            None => (Deal::Cycle { common }, slots as usize - common),
         };
         let mut starts = vec![0; roster_len];
         let mut works = vec![false; roster_len];
@@ -147,6 +176,22 @@ pub struct MemberUpdates {
     values: Vec<Option<f64>>,
 }
 
+/// How loud a member's values may be.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Encode, Decode)]
+pub enum Clipping {
+    /// See [`MemberUpdates::clip_to_median`].
+    ToMedian,
+    /// See [`MemberUpdates::clip_to_honest`], with this number of faulty members.
+    ToHonest(usize),
+    /// They stay as they are.
+    Unclipped,
+}
+
+/// The value of each byte with the scale `2^exponent`. An abstention has none.
+pub fn values_of_bytes(exponent: i32) -> [Option<f64>; 256] {
+    std::array::from_fn(|byte| lb8::decode(byte as u8, exponent).map(f64::from))
+}
+
 impl MemberUpdates {
     /// Room for this number of assignments with this length.
     pub fn with_capacity(assignments: usize, len: usize) -> MemberUpdates {
@@ -178,6 +223,16 @@ impl MemberUpdates {
     /// The values of all members.
     pub fn values(&self) -> impl Iterator<Item = f64> + '_ {
         self.values.iter().flatten().copied()
+    }
+
+    /// Clips the assignments, and then multiplies each by its origin's factor. A missing one is 1.
+    pub fn clip_and_scale(&mut self, clipping: Clipping, factors: &[f64]) {
+        match clipping {
+            Clipping::ToMedian => self.clip_to_median(),
+            Clipping::ToHonest(faulty) => self.clip_to_honest(faulty),
+            Clipping::Unclipped => {}
+        }
+        self.scale(|origin| factors.get(origin.index()).copied().unwrap_or(1.0));
     }
 
     /// Scales every assignment down to the usual size, which is the median of all assignments' sizes. Of an even number of assignments, it is
@@ -254,7 +309,7 @@ fn size(assignment: &[Option<f64>]) -> Option<f64> {
 }
 
 /// How long a round's update is.
-#[derive(Clone, Copy, Debug, PartialEq)]
+#[derive(Clone, Copy, Debug, PartialEq, Encode, Decode)]
 pub enum OuterStep {
     /// It has this length, whatever the projected gradients.
     Length(f64),
@@ -266,19 +321,18 @@ pub enum OuterStep {
 
 /// What a round adds to the model, with the weights of `choice`. Up to `faulty` origins may lie.
 pub fn round_update(
-    manifest: &Manifest,
+    selection: &dyn Aggregator,
     outer_step: OuterStep,
     round: &RoundRecords,
     Choice { weights, trust }: Choice,
     faulty: usize,
 ) -> RoundUpdate {
-    let selection = manifest.rule();
     let clip = selection.clip().map_or(f64::INFINITY, |clip| clip * round.typical());
     let limits = Limits { faulty, clip };
     let slots = round.values().slots.iter();
     let averages: Vec<Option<f64>> =
         slots.map(|slot| selection.combine(slot, &weights, limits)).collect();
-    RoundUpdate { pages: pages(outer_step, &averages), weights, trust }
+    RoundUpdate { pages: pages(outer_step, &averages), weights, trust, faulty }
 }
 
 /// [`round_update`] with the same weight for all origins. `assignments` must not contain excluded origins.
@@ -297,7 +351,7 @@ pub fn mean_update(
     });
     let mean = |&(sum, count): &(f64, u32)| (count > 0).then(|| sum / f64::from(count));
     let means: Vec<Option<f64>> = sums.iter().map(mean).collect();
-    RoundUpdate { pages: pages(outer_step, &means), weights, trust: Vec::new() }
+    RoundUpdate { pages: pages(outer_step, &means), weights, trust: Vec::new(), faulty: 0 }
 }
 
 fn pages(outer_step: OuterStep, averages: &[Option<f64>]) -> Vec<Arc<[i64]>> {
@@ -326,7 +380,7 @@ mod tests {
     /// The order of slots in some round of a run in which all members work.
     fn dealt(manifest: &Manifest, members: u16) -> SlotOrder {
         let active = Vec::from_iter((0..members).map(Origin));
-        SlotOrder::new(manifest, &RunId([2; 32]), Round(5), active.len(), &active)
+        SlotOrder::new(Dealing::of(manifest), &RunId([2; 32]), Round(5), active.len(), &active)
     }
 
     fn taken(slots: &SlotOrder, origin: u16, len: usize) -> Vec<u32> {
@@ -434,7 +488,7 @@ mod tests {
         candidates: Candidates<'_>,
     ) -> RoundUpdate {
         let choice = choose(manifest, &[round], candidates);
-        round_update(manifest, OuterStep::Length(length), round, choice, candidates.faulty)
+        round_update(manifest.rule(), OuterStep::Length(length), round, choice, candidates.faulty)
     }
 
     fn update(slots: &[f64]) -> Vec<i64> {

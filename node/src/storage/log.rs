@@ -259,7 +259,7 @@ impl Store {
         self.note(entry, offset, payload.len());
         push_entry(&mut self.buffer, &payload);
         self.urgent |= match entry {
-            Entry::Certified(_) | Entry::Judged(_) => false,
+            Entry::Certified(_) | Entry::Judged(_) | Entry::Decided(..) | Entry::Point { .. } => false,
             Entry::Own { .. } => self.sync == Sync::Always,
             _ => true,
         };
@@ -361,7 +361,7 @@ impl Store {
 
     /// Drops entries that are no longer needed. The file is replaced as a whole.
     ///
-    /// These are the node's own records and votes of heights before `settled`. With a snapshot, everything before it
+    /// These are the node's own records, votes and points of heights before `settled`. With a snapshot, everything before it
     /// is dropped, too.
     ///
     /// # Errors
@@ -648,13 +648,14 @@ fn unknown(path: PathBuf, bytes: &[u8]) -> StoreError {
     }
 }
 
-/// The height of an entry that was written while that height was open: a record or a vote.
+/// The height of an entry that was written while that height was open: a record, a vote, or a point.
 pub(super) fn open_height(entry: &Entry) -> Option<u64> {
     match entry {
         Entry::Own { height, .. }
         | Entry::Backed { height, .. }
         | Entry::Broadcast { height, .. }
-        | Entry::Heard { height, .. } => Some(*height),
+        | Entry::Heard { height, .. }
+        | Entry::Point { height, .. } => Some(*height),
         _ => None,
     }
 }

@@ -1,10 +1,15 @@
 //! What all nodes agree on about one height. Each value has a common part, and a part of the run's method.
 //!
-//! Consensus reads only the common parts. `released/outcome.rs` has the bytes of an outcome.
+//! Consensus reads only the common parts.
+
+pub(super) mod projected;
 
 use std::sync::Arc;
 
+use bincode::{Decode, Encode};
+
 use super::RunState;
+use super::decided::decision::Decision;
 use super::released::habit::Habit;
 use crate::base::id::{Origin, Round};
 use crate::consensus::ledger::SegmentLimits;
@@ -15,7 +20,7 @@ use crate::run::manifest::Manifest;
 use crate::run::stopping::Stopping;
 use crate::sparse::outcome::{SparseOutcome, SparseSettings};
 use crate::subspace::audit::Score;
-use crate::subspace::outcome::{SubspaceOutcome, SubspaceSettings};
+use projected::{EstimatorOutcome, ProjectedOutcome, ProjectedSettings};
 
 /// The range of the learning rate, as in the manifest.
 pub(super) const LEARNING_RATE_MIN: f64 = 1.0 / (1 << 24) as f64;
@@ -37,7 +42,7 @@ pub(super) struct HeightSettings {
 /// A method's part of [`HeightSettings`].
 #[derive(Clone, Debug)]
 pub(super) enum MethodSettings {
-    Subspace(Box<SubspaceSettings>),
+    Projected(Box<ProjectedSettings>),
     Sparse(SparseSettings),
 }
 
@@ -45,8 +50,8 @@ pub(super) enum MethodSettings {
 const ONE_METHOD: &str = "a run has one method, and snapshots are checked for it";
 
 impl HeightSettings {
-    pub(super) fn subspace(&self) -> &SubspaceSettings {
-        let MethodSettings::Subspace(own) = &self.method else { unreachable!("{ONE_METHOD}") };
+    pub(super) fn projected(&self) -> &ProjectedSettings {
+        let MethodSettings::Projected(own) = &self.method else { unreachable!("{ONE_METHOD}") };
         own
     }
 
@@ -57,27 +62,32 @@ impl HeightSettings {
 
     /// Whether a member's second pair in one of its rounds is the twin of its first.
     pub(super) fn has_twin(&self, round: u64, member: Origin) -> bool {
-        self.subspace().twins.is_some_and(|twins| twins.is_due(Round(round), member, &self.active))
+        self.projected().twins().is_some_and(|twins| twins.is_due(Round(round), member, &self.active))
     }
 
-    /// The learning rate of one of its rounds, with the subspace method.
+    /// The learning rate of one of its rounds, with projected gradients.
     pub(super) fn learning_rate_in(&self, round: u64) -> f64 {
-        self.learning_rate * self.subspace().schedule.factor(Round(round))
+        self.learning_rate * self.projected().schedule.factor(Round(round))
     }
 
     /// The number of members whose records may count: those of the committee, or of the whole roster.
     pub(super) fn sender_count(&self) -> usize {
-        self.subspace().senders.as_ref().map_or(self.roster_len, Vec::len)
+        self.projected().senders.as_ref().map_or(self.roster_len, Vec::len)
+    }
+
+    /// Whether a member is there, and waits for its turn in the committee.
+    pub(super) fn rests(&self, member: Origin) -> bool {
+        !self.projected().is_sender(member) && self.active.binary_search(&member).is_ok()
     }
 
     /// The members that are expected to send, in order.
     pub(super) fn working(&self) -> &[Origin] {
-        self.subspace().senders.as_deref().unwrap_or(&self.active)
+        self.projected().senders.as_deref().unwrap_or(&self.active)
     }
 }
 
 /// What later heights need to know of a certified one.
-#[derive(Clone, Debug, PartialEq)]
+#[derive(Clone, Debug, PartialEq, Encode, Decode)]
 pub(super) struct HeightOutcome {
     pub(super) height: u64,
     /// Whether each origin has worked in it.
@@ -100,15 +110,15 @@ pub(super) struct HeightOutcome {
 }
 
 /// A method's part of a [`HeightOutcome`].
-#[derive(Clone, Debug, PartialEq)]
+#[derive(Clone, Debug, PartialEq, Encode, Decode)]
 pub(super) enum MethodOutcome {
-    Subspace(SubspaceOutcome),
+    Projected(ProjectedOutcome),
     Sparse(SparseOutcome),
 }
 
 impl HeightOutcome {
-    pub(super) fn subspace(&self) -> &SubspaceOutcome {
-        let MethodOutcome::Subspace(own) = &self.method else { unreachable!("{ONE_METHOD}") };
+    pub(super) fn projected(&self) -> &ProjectedOutcome {
+        let MethodOutcome::Projected(own) = &self.method else { unreachable!("{ONE_METHOD}") };
         own
     }
 
@@ -122,19 +132,27 @@ impl HeightOutcome {
         self.present.get(origin.index()) == Some(&true)
     }
 
+    /// Whether it has something large that only the next height needs.
+    pub(super) fn has_momenta(&self) -> bool {
+        matches!(&self.method, MethodOutcome::Projected(own) if own.defense.momenta.is_some())
+    }
+
+    pub(super) fn drop_momenta(&mut self) {
+        if let MethodOutcome::Projected(own) = &mut self.method {
+            own.defense.momenta = None;
+        }
+    }
+
+    /// The estimator's part, if the records are projected gradients.
+    pub(super) fn estimator(&self) -> Option<&EstimatorOutcome> {
+        let MethodOutcome::Projected(own) = &self.method else { return None };
+        Some(&own.estimator)
+    }
+
     /// Forgets the trust of a place's last member, because a new one takes it.
     pub(super) fn forget(&mut self, place: Origin) {
         match &mut self.method {
-            MethodOutcome::Subspace(own) => {
-                own.reputation.forget(place.index());
-                own.rejected.retain(|origin| *origin != place);
-                if let Some(weight) = own.weights.get_mut(place.index()) {
-                    *weight = 1.0;
-                }
-                if let Some(momenta) = &mut own.momenta {
-                    Arc::make_mut(momenta).forget(place);
-                }
-            }
+            MethodOutcome::Projected(own) => own.defense.forget(place),
             MethodOutcome::Sparse(own) => own.forget(place),
         }
         let attended = self.attendance.as_mut().and_then(|own| own.members.get_mut(place.index()));
@@ -157,7 +175,7 @@ impl HeightOutcome {
             && (0.0..=LEARNING_RATE_MAX).contains(&self.learning_rate_next)
             && self.present.len().max(self.credits.len()) <= roster_len
             && match (&self.method, &manifest.sparse) {
-                (MethodOutcome::Subspace(own), None) => own.is_plausible(manifest, roster_len),
+                (MethodOutcome::Projected(own), None) => own.is_plausible(manifest, roster_len),
                 (MethodOutcome::Sparse(own), Some(sparse)) => own.is_plausible(sparse, roster_len),
                 _ => false,
             }
@@ -181,5 +199,7 @@ pub(super) struct Conclusion {
     pub(super) outcome: HeightOutcome,
     /// The bytes that stand for the height's update in the chain digest.
     pub(super) update: Vec<u8>,
+    /// What the log keeps of that update. With the sparse method, it keeps the bytes instead.
+    pub(super) decision: Option<Arc<Decision>>,
     pub(super) exclusions: Exclusions,
 }

@@ -8,6 +8,7 @@ use super::super::run_state::{RunState, Snapshot};
 use super::super::{Event, Offence, Output, Rules, StoredHeight};
 use super::agreement::Agreement;
 use super::{Chain, Deciding, Heights, StateSync};
+use crate::protocol::output::Entry;
 use crate::base::id::{Height, Origin};
 use crate::base::time::Time;
 use crate::consensus::blob::BlobId;
@@ -60,7 +61,10 @@ impl Deciding {
         self.sync.note(rules, &self.chain, &before, last);
         let certified = last.export(run.cache.as_ref());
         let (view, records, digest) = (certified.view, block.len(), state.chain());
-        out.push(Output::Record(StoredHeight { block: certified, verdict }.into()));
+        out.push(Output::Record(match state.last_decision() {
+            Some(decision) => Entry::Decided(certified, Arc::clone(decision)),
+            None => StoredHeight { block: certified, verdict }.into(),
+        }));
         out.push(Output::Event(Event::Certified { height: Height(height), view, records, digest }));
         self.heights.forget(self.chain.oldest());
         self.heights.follow(rules, &self.chain);
@@ -124,10 +128,10 @@ impl Deciding {
         };
         let lowest = self.lowest().expect("it is adopted");
         let (block, ledger) = lowest.agreement.decided(&lowest.ledger).expect("it is adopted");
-        let outcome = (rules.method.read_verdict(&lowest.settings, ledger, verdict))
+        let outcome = (rules.method.read_verdict(&rules.manifest, &lowest.settings, ledger, verdict))
             .filter(|outcome| outcome.is_plausible(&rules.manifest, state.roster().len()))
             .ok_or_else(|| refused("is impossible"))?;
-        let conclusion = Conclusion { outcome, update: verdict.into(), exclusions: Vec::new() };
+        let conclusion = Conclusion { outcome, update: verdict.into(), decision: None, exclusions: Vec::new() };
         let next = state.without(&block.equivocators).next(rules, block, &conclusion);
         verify(rules, &next, following)
             .map_err(|problem| refused(&format!("is not certified by the next one: {problem}")))?;

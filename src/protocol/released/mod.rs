@@ -5,11 +5,13 @@
 //!
 //! [`Manifest::ruleset`] turns a version into rules.
 
+pub(super) mod audits;
 pub(super) mod habit;
 mod identity;
 mod judge;
 mod newest_rules;
 mod outcome;
+pub(super) mod snapshot;
 pub(super) mod subspace;
 
 pub(super) use judge::ReleasedJudge;
@@ -24,7 +26,6 @@ const RELEASE_0_7: Ruleset = Ruleset {
     momenta: false,
     capped_voters: false,
     numbered_columns: false,
-    subspace: SubspaceRuleset { awaited_arrivals: false, ..Ruleset::PRESENT.subspace },
     ..RELEASE_0_8
 };
 
@@ -47,7 +48,6 @@ const RELEASE_0_3: Ruleset = Ruleset {
     delta_tables: false,
     references: false,
     loss_anew_after_rollback: false,
-    subspace: SubspaceRuleset { awaited_probes: false, ..RELEASE_0_4.subspace },
     ..RELEASE_0_4
 };
 

@@ -1,12 +1,14 @@
-//! The bytes of an outcome, which voters sign in snapshots.
+//! The bytes of an outcome in protocols 15 to 25, which voters have signed in snapshots and verdicts.
 //!
 //! The layout is that of protocol 15. Later protocols have put *sections* before its sum of squares. Each begins with a negative number,
 //! which no such sum is. Nothing outside this file knows that.
 
+use std::sync::Arc;
+
 use bincode::de::Decoder;
 use bincode::enc::Encoder;
 use bincode::error::{DecodeError, EncodeError};
-use bincode::{Decode, Encode, impl_borrow_decode};
+use bincode::{Decode, Encode};
 
 use super::habit::Habit;
 use crate::base::codec;
@@ -15,8 +17,18 @@ use crate::sparse::fragment::Fragment;
 use crate::sparse::outcome::SparseOutcome;
 use crate::sparse::plan::Plan;
 use crate::sparse::progress::Stage;
-use crate::subspace::audit::Watch;
-use crate::subspace::outcome::SubspaceOutcome;
+use crate::aggregation::Reputation;
+use crate::base::id::Origin;
+use crate::protocol::agreed::projected::{DefenseOutcome, EstimatorOutcome, ProjectedOutcome};
+use crate::run::manifest::{Manifest, PROTOCOL_VERSION};
+use crate::spsa::committee::Committee;
+use crate::spsa::monna::Momenta;
+use crate::spsa::outcome::SpsaOutcome;
+use crate::spsa::size::RoundSize;
+use crate::subspace::audit::{Sample, Watch};
+use crate::subspace::black_box::Search;
+use crate::subspace::learning_rate::Lengths;
+use crate::subspace::outcome::{BlackBoxOutcome, SubspaceOutcome};
 use crate::subspace::pace::Pace;
 
 /// The section of runs with local steps.
@@ -152,34 +164,113 @@ impl HeightOutcome {
     }
 }
 
-fn blank(present: &[bool]) -> SubspaceOutcome {
-    SubspaceOutcome {
-        quotas: present.iter().map(|is| u32::from(*is)).collect(),
-        ..Default::default()
+/// An outcome in this layout.
+#[derive(Debug, PartialEq)]
+pub(super) struct Released<T>(pub(super) T);
+
+impl HeightOutcome {
+    /// Its bytes as the verdict on a height of a run.
+    pub(in crate::protocol) fn verdict(&self, manifest: &Manifest) -> Vec<u8> {
+        if manifest.version < PROTOCOL_VERSION {
+            codec::encode(&Released(self))
+        } else {
+            codec::encode(self)
+        }
+    }
+
+    /// The outcome in a verdict of at most `LEN_MAX` bytes.
+    pub(in crate::protocol) fn of_verdict<const LEN_MAX: usize>(
+        manifest: &Manifest,
+        verdict: &[u8],
+    ) -> Option<HeightOutcome> {
+        if manifest.version < PROTOCOL_VERSION {
+            Some(codec::decode::<Released<HeightOutcome>, LEN_MAX>(verdict).ok()?.0)
+        } else {
+            codec::decode::<HeightOutcome, LEN_MAX>(verdict).ok()
+        }
     }
 }
 
-impl Encode for HeightOutcome {
-    fn encode<E: Encoder>(&self, encoder: &mut E) -> Result<(), EncodeError> {
-        let (first, sparse) = match &self.method {
-            MethodOutcome::Subspace(own) => (own, None),
-            MethodOutcome::Sparse(own) => (&blank(&self.present), Some(own)),
+/// The fields of all estimators and defenses, side by side.
+#[derive(Default, PartialEq)]
+struct Flat {
+    quotas: Vec<u32>,
+    exponent_next: i32,
+    lengths: Lengths,
+    pace: Pace,
+    audits: Vec<Sample>,
+    watch: Watch,
+    reputation: Reputation,
+    calls: u64,
+    search: Option<Arc<Search>>,
+    size_next: Option<RoundSize>,
+    rejected: Vec<Origin>,
+    weights: Vec<f32>,
+    momenta: Option<Arc<Momenta>>,
+    committee: Option<Committee>,
+}
+
+impl From<ProjectedOutcome> for Flat {
+    fn from(outcome: ProjectedOutcome) -> Flat {
+        let ProjectedOutcome { quotas, exponent_next, lengths, audits, watch, estimator, defense } =
+            outcome;
+        let DefenseOutcome { reputation, rejected, weights, momenta } = defense;
+        let SubspaceOutcome { pace } = estimator.subspace().cloned().unwrap_or_default();
+        let BlackBoxOutcome { calls, search } = estimator.black_box().cloned().unwrap_or_default();
+        let SpsaOutcome { size_next, committee } = estimator.spsa().cloned().unwrap_or_default();
+        Flat {
+            quotas, exponent_next, lengths, pace, audits, watch, reputation, calls, search,
+            size_next, rejected, weights, momenta, committee,
+        }
+    }
+}
+
+impl From<Flat> for ProjectedOutcome {
+    fn from(flat: Flat) -> ProjectedOutcome {
+        let Flat {
+            quotas, exponent_next, lengths, pace, audits, watch, reputation, calls, search,
+            size_next, rejected, weights, momenta, committee,
+        } = flat;
+        let estimator = if size_next.is_some() || committee.is_some() {
+            EstimatorOutcome::Spsa(SpsaOutcome { size_next, committee })
+        } else if calls > 0 || search.is_some() {
+            EstimatorOutcome::BlackBox(BlackBoxOutcome { calls, search })
+        } else if pace != Pace::default() {
+            EstimatorOutcome::Subspace(SubspaceOutcome { pace })
+        } else {
+            EstimatorOutcome::Nothing
         };
-        (self.height, &first.quotas, first.exponent_next, self.learning_rate_next)
+        let defense = DefenseOutcome { reputation, rejected, weights, momenta };
+        ProjectedOutcome { quotas, exponent_next, lengths, audits, watch, estimator, defense }
+    }
+}
+
+fn blank(present: &[bool]) -> Flat {
+    Flat { quotas: present.iter().map(|is| u32::from(*is)).collect(), ..Flat::default() }
+}
+
+impl Encode for Released<&HeightOutcome> {
+    fn encode<E: Encoder>(&self, encoder: &mut E) -> Result<(), EncodeError> {
+        let outcome = self.0;
+        let (first, sparse) = match &outcome.method {
+            MethodOutcome::Projected(own) => (Flat::from(own.clone()), None),
+            MethodOutcome::Sparse(own) => (blank(&outcome.present), Some(own)),
+        };
+        (outcome.height, &first.quotas, first.exponent_next, outcome.learning_rate_next)
             .encode(encoder)?;
         if first.pace != Pace::default() {
             (LOCAL_STEPS, &first.pace, first.lengths.unscaled).encode(encoder)?;
         }
-        if let Some(stopping) = &self.stopping {
+        if let Some(stopping) = &outcome.stopping {
             (STOPPING, stopping).encode(encoder)?;
         }
-        if self.guard.is_some() || first.watch != Watch::default() {
-            (HARDENED, &self.guard, &first.watch).encode(encoder)?;
+        if outcome.guard.is_some() || first.watch != Watch::default() {
+            (HARDENED, &outcome.guard, &first.watch).encode(encoder)?;
         }
         if let Some(sparse) = sparse {
             (SPARSE, Sparse20(sparse)).encode(encoder)?;
         }
-        if let Some(attendance) = &self.attendance {
+        if let Some(attendance) = &outcome.attendance {
             (REFERENCES, attendance).encode(encoder)?;
             if let Some(SparseOutcome { plan, next, references, outlook, stage, .. }) = sparse {
                 (
@@ -188,17 +279,17 @@ impl Encode for HeightOutcome {
                     next.fragment,
                     next.ahead,
                     references,
-                    &self.habits,
+                    &outcome.habits,
                     outlook,
                     stage,
                 )
                     .encode(encoder)?;
             }
         }
-        if !self.credits.is_empty() {
-            (CREDITS, &self.credits).encode(encoder)?;
+        if !outcome.credits.is_empty() {
+            (CREDITS, &outcome.credits).encode(encoder)?;
         }
-        if let Some(own) = sparse.filter(|own| self.habits.is_empty() && !own.members.is_empty()) {
+        if let Some(own) = sparse.filter(|own| outcome.habits.is_empty() && !own.members.is_empty()) {
             (MEMBERS, &own.members).encode(encoder)?;
         }
         if first.calls > 0 {
@@ -219,14 +310,14 @@ impl Encode for HeightOutcome {
         if first.committee.is_some() {
             (COMMITTEE, &first.committee).encode(encoder)?;
         }
-        (first.lengths.squares, &first.audits, &self.distrusted, &first.reputation).encode(encoder)
+        (first.lengths.squares, &first.audits, &outcome.distrusted, &first.reputation).encode(encoder)
     }
 }
 
-impl<Context> Decode<Context> for HeightOutcome {
+impl<Context> Decode<Context> for Released<HeightOutcome> {
     fn decode<D: Decoder<Context = Context>>(decoder: &mut D) -> Result<Self, DecodeError> {
         let (mut first, mut stopping, mut guard, mut sparse) =
-            (SubspaceOutcome::default(), None, None, None);
+            (Flat::default(), None, None, None);
         let (height, learning_rate_next, distrusted);
         let mut next: f64;
         (height, first.quotas, first.exponent_next, learning_rate_next, next) =
@@ -294,11 +385,11 @@ impl<Context> Decode<Context> for HeightOutcome {
         (first.audits, distrusted, first.reputation) = Decode::decode(decoder)?;
         let present = Vec::from_iter(first.quotas.iter().map(|quota| *quota > 0));
         let method = match sparse {
-            None => MethodOutcome::Subspace(first),
+            None => MethodOutcome::Projected(first.into()),
             Some(sparse) if first == blank(&present) => MethodOutcome::Sparse(sparse),
             Some(_) => return Err(DecodeError::Other("an outcome has parts of two methods")),
         };
-        Ok(HeightOutcome {
+        Ok(Released(HeightOutcome {
             height,
             present,
             learning_rate_next,
@@ -309,25 +400,20 @@ impl<Context> Decode<Context> for HeightOutcome {
             credits,
             habits,
             method,
-        })
+        }))
     }
 }
-
-impl_borrow_decode!(HeightOutcome);
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::base::codec;
-    use crate::base::id::Origin;
     use crate::run::guard::Guard;
-    use crate::run::manifest::{Manifest, Subspace};
-    use crate::subspace::learning_rate::Lengths;
+    use crate::run::manifest::Subspace;
 
     fn outcome(lengths: Lengths, pace: Pace) -> HeightOutcome {
         let quotas = vec![5, 0];
         let own =
-            SubspaceOutcome { quotas, exponent_next: -2, lengths, pace, ..Default::default() };
+            Flat { quotas, exponent_next: -2, lengths, pace, ..Default::default() };
         HeightOutcome {
             height: 3,
             present: vec![true, false],
@@ -338,7 +424,7 @@ mod tests {
             attendance: None,
             credits: Vec::new(),
             habits: Vec::new(),
-            method: MethodOutcome::Subspace(own),
+            method: MethodOutcome::Projected(own.into()),
         }
     }
 
@@ -348,8 +434,8 @@ mod tests {
         let old = outcome(Lengths { squares: 2.5, unscaled: 0.0 }, Pace::default());
         let expected =
             [&[3, 2, 5, 0, 3][..], &0.5f64.to_le_bytes(), &2.5f64.to_le_bytes(), &[0, 1, 1, 0]];
-        assert_eq!(codec::encode(&old), expected.concat());
-        assert_eq!(codec::decode::<HeightOutcome, 256>(&codec::encode(&old)), Ok(old));
+        assert_eq!(codec::encode(&Released(&old)), expected.concat());
+        assert_eq!(codec::decode::<Released<HeightOutcome>, 256>(&codec::encode(&Released(&old))), Ok(Released(old)));
     }
 
     #[test]
@@ -366,9 +452,9 @@ mod tests {
             HeightOutcome { guard: Some(Guard::default().next(3, 0.5, 1.0, 1.0)), ..new.clone() };
         let credits = vec![crate::run::credit::Credit { steps: 7, left_out: 1 }];
         let method =
-            MethodOutcome::Subspace(SubspaceOutcome { calls: 9, ..new.subspace().clone() });
+            MethodOutcome::Projected(Flat { calls: 9, ..Flat::default() }.into());
         for new in [HeightOutcome { credits, method, ..new.clone() }, new, guarded] {
-            assert_eq!(codec::decode::<HeightOutcome, 512>(&codec::encode(&new)), Ok(new));
+            assert_eq!(codec::decode::<Released<HeightOutcome>, 512>(&codec::encode(&Released(&new))), Ok(Released(new)));
         }
     }
 }

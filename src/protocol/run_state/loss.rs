@@ -1,7 +1,7 @@
 //! What follows from the losses and times that members report: rollbacks, and the end of the run.
 
 use super::RunState;
-use crate::protocol::agreed::{LEARNING_RATE_MAX, LEARNING_RATE_MIN, MethodOutcome};
+use crate::protocol::agreed::{LEARNING_RATE_MAX, LEARNING_RATE_MIN};
 use crate::run::guard::{Guard, Rollback};
 use crate::run::manifest::Manifest;
 use crate::run::stopping::{Report, Stopping};
@@ -101,10 +101,7 @@ impl RunState {
 
     /// The calls of a black box in all certified heights.
     pub fn calls(&self) -> u64 {
-        match self.last().map(|last| &last.method) {
-            Some(MethodOutcome::Subspace(own)) => own.calls,
-            _ => 0,
-        }
+        self.last().and_then(|last| last.estimator()?.black_box()).map_or(0, |last| last.calls)
     }
 
     /// What is known about divergence, if the run watches for it.

@@ -25,7 +25,8 @@ use std::sync::Arc;
 
 use bincode::{Decode, Encode};
 
-use super::agreed::{Conclusion, HeightOutcome, MethodOutcome};
+use super::agreed::{Conclusion, HeightOutcome};
+use super::decided::decision::Decision;
 use super::rules::Rules;
 use crate::base::digest::ChainDigest;
 use crate::base::id::{Height, NodeId, Origin};
@@ -43,20 +44,23 @@ const RECENT_HEIGHTS: usize = 4;
 /// protocol.
 #[derive(Clone, Debug, PartialEq, Encode, Decode)]
 pub struct RunState {
+    /// What the last heights have decided. It comes first, so that a later release finds it in a
+    /// snapshot without knowing the rest.
+    pub(in crate::protocol) decisions: VecDeque<Arc<Decision>>,
     /// Number of certified heights.
-    certified: u64,
+    pub(in crate::protocol) certified: u64,
     /// The digest chain before each of the last heights, and after the last one.
-    chains: VecDeque<ChainDigest>,
+    pub(in crate::protocol) chains: VecDeque<ChainDigest>,
     /// The signed list of the founders. `None` if the manifest names them.
-    founding: Option<Founding>,
-    roster: Arc<Roster>,
+    pub(in crate::protocol) founding: Option<Founding>,
+    pub(in crate::protocol) roster: Arc<Roster>,
     /// Members that contradicted themselves, with the first height in which they did.
-    equivocators: BTreeMap<Origin, u64>,
+    pub(in crate::protocol) equivocators: BTreeMap<Origin, u64>,
     /// Members that failed the audits, with the height from which on their records do not count.
-    failed_audits: BTreeMap<Origin, u64>,
-    voters: Voters,
+    pub(in crate::protocol) failed_audits: BTreeMap<Origin, u64>,
+    pub(in crate::protocol) voters: Voters,
     /// What the last heights mean for later ones.
-    outcomes: VecDeque<Arc<HeightOutcome>>,
+    pub(in crate::protocol) outcomes: VecDeque<Arc<HeightOutcome>>,
 }
 
 impl RunState {
@@ -68,6 +72,7 @@ impl RunState {
     ) -> RunState {
         let roster = Roster::new(founders);
         RunState {
+            decisions: VecDeque::new(),
             certified: 0,
             chains: [ChainDigest::start(&rules.genesis_id)].into(),
             founding,
@@ -88,6 +93,7 @@ impl RunState {
         let effective = self.certified + 2;
         next.certified += 1;
         next.chains.push_back(self.chain().next(&block.digest(), &concluded.update));
+        next.decisions.extend(concluded.decision.clone());
         next.failed_audits
             .extend(concluded.exclusions.iter().map(|(origin, _)| (*origin, effective)));
         next.voters = self.voters_after(rules, block);
@@ -118,11 +124,8 @@ impl RunState {
 
     /// Drops the members' momenta from the last outcome. They are large, and only the next height needs them.
     fn drop_momenta(&mut self) {
-        if let Some(last) = self.outcomes.back_mut()
-            && matches!(&last.method, MethodOutcome::Subspace(method) if method.momenta.is_some())
-            && let MethodOutcome::Subspace(method) = &mut Arc::make_mut(last).method
-        {
-            method.momenta = None;
+        if let Some(last) = self.outcomes.back_mut().filter(|last| last.has_momenta()) {
+            Arc::make_mut(last).drop_momenta();
         }
     }
 
@@ -131,6 +134,9 @@ impl RunState {
         let back = rules.looked_back() as usize;
         while self.chains.len() > back + 1 {
             self.chains.pop_front();
+        }
+        while self.decisions.len() > back {
+            self.decisions.pop_front();
         }
         while self.outcomes.len() > rules.remembered() as usize {
             self.outcomes.pop_front();
@@ -166,6 +172,11 @@ impl RunState {
     /// The members that vote, and those that will.
     pub fn voters(&self) -> &Voters {
         &self.voters
+    }
+
+    /// What the last certified height has decided, unless the run has the sparse method.
+    pub(in crate::protocol) fn last_decision(&self) -> Option<&Arc<Decision>> {
+        self.decisions.back()
     }
 
     /// What a certified height means for later ones.

@@ -1,7 +1,6 @@
 //! What a run hands on to a [successor](crate::run::successor), and how that takes it up.
 
 use super::RunState;
-use crate::protocol::agreed::MethodOutcome;
 use crate::run::guard::Guard;
 use crate::run::manifest::Manifest;
 use crate::run::successor::{Earlier, Past};
@@ -17,10 +16,7 @@ impl RunState {
         };
         let height = self.certified.min(self.heights(manifest) - 1);
         let learning_rate = self.learning_rate(manifest, height);
-        let size = match self.before_last(height).map(|outcome| &outcome.method) {
-            Some(MethodOutcome::Subspace(outcome)) => outcome.size_next,
-            _ => None,
-        };
+        let size = self.before_last(height).and_then(|before| before.estimator()?.spsa()?.size_next);
         let plan = RoundPlan::new(manifest, self.active(manifest).len().max(1), size);
         let walk = manifest.costly().and(plan).map(|plan| {
             let directions = plan.table.directions();

@@ -5,10 +5,17 @@
 //! history. Voters sign the bytes of a snapshot together with the model, so that other nodes can begin with it
 //! ([`crate::consensus::header`]).
 
+use std::collections::VecDeque;
+
+use bincode::de::Decoder;
+use bincode::enc::Encoder;
+use bincode::error::EncodeError;
 use bincode::{Decode, Encode};
 
 use super::super::rules::Rules;
 use super::RunState;
+use crate::protocol::decided::decision::Decision;
+use crate::protocol::released;
 use crate::base::codec::{self, DecodeError};
 use crate::base::digest::ChainDigest;
 use crate::base::id::{Height, NodeId};
@@ -19,12 +26,36 @@ use crate::consensus::genesis::Founding;
 pub const SNAPSHOT_LEN_MAX: usize = 256 << 20;
 
 /// What later heights follow from, after some certified heights.
-#[derive(Clone, Debug, PartialEq, Encode, Decode)]
+#[derive(Clone, Debug, PartialEq)]
 pub struct Snapshot {
     pub(in crate::protocol) state: RunState,
     /// The last heights before the snapshot, as far as later ones look back.
     pub(in crate::protocol) heights: Vec<CertifiedBlock>,
 }
+
+/// The first number of a snapshot. Those of released protocols begin with their number of heights,
+/// which is never zero.
+const MARK: u64 = 0;
+
+impl Encode for Snapshot {
+    fn encode<E: Encoder>(&self, encoder: &mut E) -> Result<(), EncodeError> {
+        (MARK, &self.heights, &self.state).encode(encoder)
+    }
+}
+
+impl<Context> Decode<Context> for Snapshot {
+    fn decode<D: Decoder<Context = Context>>(
+        decoder: &mut D,
+    ) -> Result<Snapshot, bincode::error::DecodeError> {
+        let (heights, state) = match u64::decode(decoder)? {
+            MARK => Decode::decode(decoder)?,
+            certified => released::snapshot::decode(certified, decoder)?,
+        };
+        Ok(Snapshot { state, heights })
+    }
+}
+
+bincode::impl_borrow_decode!(Snapshot);
 
 impl Snapshot {
     /// The snapshot after the heights of `state`. `heights` must be the last [`Rules::looked_back`] of them, in order.
@@ -48,7 +79,8 @@ impl Snapshot {
 
     /// The snapshot of a finished run. No later height looks back, so it has no records.
     pub fn of_end(state: &RunState) -> Snapshot {
-        let mut state = RunState { chains: [state.chain()].into(), ..state.clone() };
+        let chains = [state.chain()].into();
+        let mut state = RunState { decisions: VecDeque::new(), chains, ..state.clone() };
         state.drop_momenta();
         Snapshot { state, heights: Vec::new() }
     }
@@ -110,6 +142,18 @@ impl Snapshot {
     /// The last heights before the snapshot, as far as later ones look back. They contain no signatures.
     pub fn heights(&self) -> &[CertifiedBlock] {
         &self.heights
+    }
+
+    /// Those of these heights that have a [`Decision`], each with it.
+    pub fn decided(&self) -> impl Iterator<Item = (&CertifiedBlock, &Decision)> {
+        let decisions = &self.state.decisions;
+        let heights = self.heights.iter().skip(self.heights.len().saturating_sub(decisions.len()));
+        heights.zip(decisions.iter().map(|decision| &**decision))
+    }
+
+    /// Its bytes in the layout of protocols 15 to 25, as the voters of such a run have signed them.
+    pub fn released_bytes(&self) -> Vec<u8> {
+        released::snapshot::encode(&self.state, &self.heights)
     }
 
     /// The signed list of the founders. `None` if the manifest names them.

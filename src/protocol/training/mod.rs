@@ -1,7 +1,9 @@
 //! The training methods, as clients of consensus. Each implements the seam: `method` for its work, and `rules` for its rules.
 
-mod projected;
+pub(super) mod projected;
 pub(super) mod sparse;
+
+use std::sync::Arc;
 
 use super::method::Method;
 use super::rules::{MethodRules, Rules};
@@ -9,14 +11,16 @@ use super::run::Run;
 use crate::base::id::Round;
 use crate::base::keys::Scheme;
 use crate::run::manifest::Manifest;
-use projected::{ProjectedRules, ProjectedTraining};
+use projected::ProjectedTraining;
 pub use sparse::Commitment;
 use sparse::{SparseRules, SparseTraining};
 
 /// The rules of a run, with those of its method.
 pub(super) fn rules(manifest: Manifest, scheme: Scheme) -> Rules {
-    let method: &dyn MethodRules =
-        if manifest.sparse.is_some() { &SparseRules } else { &ProjectedRules };
+    let method: Arc<dyn MethodRules> = match manifest.sparse {
+        Some(_) => Arc::new(SparseRules),
+        None => Arc::new(projected::rules_of(&manifest)),
+    };
     Rules::new(manifest, scheme, method)
 }
 
@@ -27,7 +31,7 @@ impl Training {
     pub(super) fn new(run: &Run) -> Training {
         Training(match run.rules.manifest.sparse {
             Some(_) => Box::new(SparseTraining::new(&run.rules.manifest)),
-            None => Box::new(ProjectedTraining::new(run)),
+            None => Box::new(ProjectedTraining::new(run, projected::rules_of(&run.rules.manifest))),
         })
     }
 

@@ -6,6 +6,7 @@ mod judging;
 mod monna;
 
 use crate::base::id::Origin;
+use crate::run::manifest::Manifest;
 use crate::protocol::agreed::HeightOutcome;
 use crate::protocol::training::sparse::agreed::Agreed;
 use crate::protocol::training::sparse::conclusion::{Judge, Tally};
@@ -25,7 +26,7 @@ impl Judge for ReleasedJudge {
         }
     }
 
-    fn chain_bytes(&self, outcome: &HeightOutcome) -> Vec<u8> {
+    fn chain_bytes(&self, _: &Manifest, outcome: &HeightOutcome) -> Vec<u8> {
         outcome.sparse_bytes()
     }
 }

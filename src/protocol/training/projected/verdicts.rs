@@ -1,31 +1,30 @@
 //! Who is excluded or suspected after the audits ([`crate::subspace::audit`]).
 
-use super::agreed::before_audits;
+use super::height::DecidedHeight;
 use super::records::Records;
+use super::strictness::{Strictness, Tolerant};
 use crate::base::digest::ProposalDigest;
 use crate::base::id::{Height, Origin};
 use crate::base::keys::Signature;
 use crate::protocol::agreed::Exclusions;
-use crate::protocol::rules::Rules;
+use crate::protocol::released;
 use crate::protocol::run_state::RunState;
 use crate::run::guard::Rollback;
 use crate::run::manifest::Manifest;
-use crate::run::ruleset::SubspaceRuleset;
 use crate::spsa::lb8;
 use crate::subspace::audit::{
-    self, AuditScores, Auditor, PROBED, REPEATED, SEED_LEN, Sample, Score, Target, WINDOW,
+    self, AuditScores, Auditor, PROBED, REPEATED, SEED_LEN, Sample, Score, Target, WINDOW, Watch,
 };
-use crate::subspace::outcome::SubspaceOutcome;
 use crate::subspace::projected_gradient::Gradient;
 
 /// Number of heights between records and their audit. At height `h`, height `h − 2` is certified at every node.
-pub(super) const AUDIT_LAG: u64 = 2;
+pub(in crate::protocol) const AUDIT_LAG: u64 = 2;
 
 /// The records that were audited in a height, and the digest of their block.
-pub(super) type Audited<'a> = (ProposalDigest, Records<'a>);
+pub(in crate::protocol) type Audited<'a> = (ProposalDigest, Records<'a>);
 
 /// Number of records of an assignment that a member repeats, by how it measures.
-pub(super) fn repeated(gradient: Gradient) -> usize {
+pub(in crate::protocol) fn repeated(gradient: Gradient) -> usize {
     match gradient {
         Gradient::Backprop => REPEATED,
         Gradient::Probe => PROBED,
@@ -33,11 +32,12 @@ pub(super) fn repeated(gradient: Gradient) -> usize {
 }
 
 /// What the audits found that the `records` of a decided height report.
-pub(super) fn samples(
-    rules: &Rules,
-    records: Records<'_>,
+pub(in crate::protocol) fn samples(
+    height: &DecidedHeight<'_>,
     (digest, audited): Audited<'_>,
 ) -> Vec<Sample> {
+    let rules = &height.run.rules;
+    let records = height.records;
     let (state, settings, audited_height) =
         (records.state, records.settings, audited.settings.height);
     // Nobody can repeat an assignment on a model that diverges.
@@ -52,7 +52,7 @@ pub(super) fn samples(
     for auditor in (0..audited.settings.roster_len as u16).map(Origin) {
         let Some(segment) = records.ledger.segment(auditor) else { continue };
         let report = &segment.bytes[segment.records(settings.limits)..];
-        let Some(found) = report.get(before_audits(&rules.manifest)..) else { continue };
+        let Some(found) = report.get(height.layout.audits..) else { continue };
         let Some((seed, mut bytes)) = found.split_first_chunk::<SEED_LEN>() else { continue };
         let seed = Signature(*seed);
         let Some(id) = state.roster().id(auditor) else { continue };
@@ -68,7 +68,7 @@ pub(super) fn samples(
         {
             continue;
         }
-        let plan = Auditor { origin: auditor, seed: &seed, watch: &settings.subspace().watch };
+        let plan = Auditor { origin: auditor, seed: &seed, watch: &settings.projected().watch };
         for Target { origin, within, positions } in
             audited.targets(rules, &plan, segment.tag.into())
         {
@@ -93,49 +93,63 @@ pub(super) fn samples(
     samples
 }
 
-/// Finds the members that fail the audits up to the height of `outcome`, and those that are suspected. Sets the additional audits.
-pub(super) fn judge(
-    manifest: &Manifest,
-    state: &RunState,
-    outcome: &mut SubspaceOutcome,
+fn strictness(manifest: &Manifest) -> &'static dyn Strictness {
+    released::audits::strictness(manifest).unwrap_or(&Tolerant)
+}
+
+/// What follows from the audits up to a height.
+#[derive(Default)]
+pub(in crate::protocol) struct Verdicts {
+    pub exclusions: Exclusions,
+    /// The members that lose their weight for now, in order.
+    pub suspected: Vec<Origin>,
+    /// The additional audits of the height after next.
+    pub watch: Watch,
+}
+
+/// Judges the members after a height with these `samples`, `quotas` and this `rollback`.
+pub(in crate::protocol) fn judge(
+    DecidedHeight { manifest, records: Records { state, .. }, .. }: &DecidedHeight<'_>,
+    samples: &[Sample],
+    quotas: &[u32],
     rollback: Option<Rollback>,
-) -> (Exclusions, Vec<Origin>) {
+) -> Verdicts {
     if manifest.subspace.audit_permille == 0 {
-        return (Vec::new(), Vec::new());
+        return Verdicts::default();
     }
     let height = state.certified();
     let roster_len = state.roster().len_at(Height(height));
-    let found = scores_with(manifest, state, height, Some(&outcome.audits[..]), rollback);
-    let (scores, mut suspected) = (found.scores(roster_len), found.suspected(roster_len));
-    let SubspaceRuleset { repeated_audits, noise_tolerance, .. } = manifest.ruleset().subspace;
-    let is_verdict = |score: &Score| score.fails && (!repeated_audits || score.is_beyond_doubt());
-    let failed = (0..).map(Origin).zip(scores);
-    let failed: Exclusions = failed
-        .filter_map(|(origin, score)| Some((origin, score.filter(is_verdict)?)))
-        .filter(|(origin, _)| !state.failed_audits().contains_key(origin))
-        .filter(|(origin, _)| !noise_tolerance || found.is_recurring(*origin))
-        .collect();
+    let found = scores_with(manifest, state, height, Some(samples), rollback);
+    let strictness = strictness(manifest);
+    let mut exclusions = Exclusions::new();
+    for (origin, score) in (0..).map(Origin).zip(found.scores(roster_len)) {
+        if let Some(score) = score
+            && strictness.excludes(&found, origin, &score)
+            && !state.failed_audits().contains_key(&origin)
+        {
+            exclusions.push((origin, score));
+        }
+    }
     let has_failed = |origin: &Origin| {
         state.failed_audits().contains_key(origin)
-            || failed.iter().any(|(member, _)| member == origin)
+            || exclusions.iter().any(|(member, _)| member == origin)
     };
+    let works = |origin: &Origin| {
+        quotas.get(origin.index()).is_some_and(|quota| *quota > 0)
+            && !has_failed(origin)
+            && !state.is_excluded(*origin, height)
+    };
+    let working: Vec<Origin> = (0..roster_len as u16).map(Origin).filter(works).collect();
+    let mut suspected = found.suspected(roster_len);
     suspected.retain(|origin| !has_failed(origin));
-    if repeated_audits {
-        let works = |origin: &Origin| {
-            outcome.quotas.get(origin.index()).is_some_and(|quota| *quota > 0)
-                && !has_failed(origin)
-                && !state.is_excluded(*origin, height)
-        };
-        let working: Vec<Origin> = (0..roster_len as u16).map(Origin).filter(works).collect();
-        outcome.watch = found.watch(&working, &suspected);
-    }
+    let watch = strictness.watch(&found, &working, &suspected);
     // Those that are excused keep their weight, and audits return to them.
-    suspected.retain(|origin| !(noise_tolerance && found.is_excused(*origin)));
-    (failed, suspected)
+    suspected.retain(|origin| !strictness.excuses(&found, *origin));
+    Verdicts { exclusions, suspected, watch }
 }
 
 /// The audit score of every member after the last certified height. `None` if there are too few audits.
-pub(super) fn scores(manifest: &Manifest, state: &RunState) -> Vec<Option<Score>> {
+pub(in crate::protocol) fn scores(manifest: &Manifest, state: &RunState) -> Vec<Option<Score>> {
     let members = state.roster().len();
     match state.certified().checked_sub(1) {
         Some(height) => scores_with(manifest, state, height, None, None).scores(members),
@@ -153,19 +167,13 @@ fn scores_with<'a>(
 ) -> AuditScores<'a> {
     let failed = state.failed_audits();
     let left = state.roster().len_at(Height(height)).saturating_sub(failed.len());
-    let earlier = state.recent().map(|outcome| &outcome.subspace().audits[..]);
+    let earlier = state.recent().map(|outcome| &outcome.projected().audits[..]);
     let samples = newest.into_iter().chain(earlier).take(WINDOW as usize);
     // Nobody can repeat an assignment on a model that diverges, and that may become known only later.
-    let rollbacks = Vec::from_iter(
-        state
-            .rollbacks()
-            .into_iter()
-            .chain(rollback)
-            .filter(|_| manifest.ruleset().subspace.noise_tolerance),
-    );
-    let is_undone = |audited: u64| {
-        rollbacks.iter().any(|own| (own.to.heights..own.resumes()).contains(&audited))
-    };
+    let mut rollbacks = state.rollbacks();
+    rollbacks.extend(rollback);
+    let strictness = strictness(manifest);
+    let is_undone = |audited: u64| rollbacks.iter().any(|back| strictness.forgives(back, audited));
     let audited = (0..).map(|back| height.checked_sub(back + AUDIT_LAG));
     let samples = samples
         .zip(audited)

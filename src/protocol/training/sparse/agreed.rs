@@ -4,7 +4,6 @@
 
 use super::Commitment;
 use crate::aggregation::quorum::Duty;
-use crate::base::codec;
 use crate::base::id::{Height, Origin, Round};
 use crate::base::sample::KeyedRng;
 use crate::consensus::blob::{Blob, BlobId};
@@ -119,11 +118,12 @@ impl MethodRules for SparseRules {
 
     fn read_verdict(
         &self,
+        manifest: &Manifest,
         settings: &HeightSettings,
         ledger: &Ledger,
         verdict: &[u8],
     ) -> Option<HeightOutcome> {
-        let outcome = codec::decode::<HeightOutcome, VERDICT_LEN_MAX>(verdict).ok()?;
+        let outcome = HeightOutcome::of_verdict::<VERDICT_LEN_MAX>(manifest, verdict)?;
         let MethodOutcome::Sparse(own) = &outcome.method else { return None };
         let (plan, decided) = (settings.sparse().plan, self.blobs(settings, ledger));
         let fits = outcome.height == settings.height

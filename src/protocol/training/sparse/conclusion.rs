@@ -8,6 +8,7 @@ use crate::protocol::released::habit::Habit;
 use crate::protocol::run_state::Watched;
 use crate::run::attendance::Attendance;
 use crate::run::credit::Credit;
+use crate::run::manifest::Manifest;
 use crate::run::guard;
 use crate::sparse::gram::Products;
 use crate::sparse::outcome::SparseOutcome;
@@ -20,7 +21,7 @@ pub(in crate::protocol) trait Judge: Sync {
     fn tally(&self, round: &Decided<'_>, products: &Products) -> Tally;
 
     /// The bytes that stand for a round in the chain digest.
-    fn chain_bytes(&self, outcome: &HeightOutcome) -> Vec<u8>;
+    fn chain_bytes(&self, manifest: &Manifest, outcome: &HeightOutcome) -> Vec<u8>;
 }
 
 /// What has counted in a round.
@@ -113,7 +114,7 @@ impl Decided<'_> {
             attendance,
             method: MethodOutcome::Sparse(own),
         };
-        Conclusion { update: judge.chain_bytes(&outcome), outcome, exclusions: Vec::new() }
+        Conclusion { update: judge.chain_bytes(manifest, &outcome), outcome, decision: None, exclusions: Vec::new() }
     }
 
     /// The members' credits after this round. One that was not drawn to send keeps its steps in its residual, so these count.

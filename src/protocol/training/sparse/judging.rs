@@ -4,7 +4,7 @@ use super::conclusion::{Judge, Tally};
 use super::decided::Decided;
 use super::steps::Stepping;
 use crate::aggregation::quorum::Duty;
-use crate::base::codec;
+use crate::run::manifest::Manifest;
 use crate::base::id::Origin;
 use crate::protocol::agreed::HeightOutcome;
 use crate::run::attendance::Attendance;
@@ -22,8 +22,8 @@ impl Judge for PresentJudge {
         if round.agreed.sparse.monna { round.judged(products) } else { round.averaged(products) }
     }
 
-    fn chain_bytes(&self, outcome: &HeightOutcome) -> Vec<u8> {
-        codec::encode(outcome)
+    fn chain_bytes(&self, manifest: &Manifest, outcome: &HeightOutcome) -> Vec<u8> {
+        outcome.verdict(manifest)
     }
 }
 

@@ -1,20 +1,11 @@
 //! Audits: repeats assignments of other members ([`crate::subspace::audit`]).
-//!
-//! A member's own audits are in the *report* that follows its records of a height. The report begins with one byte on
-//! the learning rate ([`crate::subspace::learning_rate`]), and with local steps two bytes on the pace ([`crate::subspace::pace`]).
-//! SPSA has three on the [size of rounds](crate::spsa::size) instead, and sixteen with its [ratings](crate::spsa::rating). A run that can end
-//! early has eight bytes on that ([`crate::run::stopping`]). Then come the seed of the audits and the bytes that they found.
 
-use super::ProjectedTraining;
-use super::records::Records;
-use super::spsa;
-use super::subspace::path_of;
-use super::verdicts::AUDIT_LAG;
-use super::verdicts::repeated;
-use super::worker::byte_of;
+use super::state::ProjectedTraining;
+use crate::protocol::training::projected::own::{AuditPlan, Repetition};
+use crate::protocol::training::projected::records::{Held, Records};
+use crate::protocol::training::projected::verdicts::{AUDIT_LAG, repeated};
 use crate::base::digest::ProposalDigest;
 use crate::base::id::{Height, Round};
-use crate::base::keys::Signature;
 use crate::protocol::deciding::Deciding;
 use crate::protocol::run::Run;
 use crate::spsa::lb8;
@@ -24,52 +15,6 @@ use crate::subspace::job::{Assignment, Trail};
 /// The model of a round cannot be made any more.
 #[derive(Debug)]
 pub(super) struct Forgotten;
-
-/// A repetition that correlates with the records more than this was made with the right model. With a model that is one
-/// round older, honest bytes correlate less.
-const FITS: f64 = 0.995;
-
-/// An assignment that is to be repeated.
-#[derive(Clone, Debug)]
-struct Repetition {
-    /// Where its bytes begin in the report.
-    start: usize,
-    assignment: Assignment,
-    /// The assignment is repeated with the model that includes the rounds before this one.
-    to: u64,
-    /// The audited records.
-    records: Vec<u8>,
-}
-
-/// This node's own audits of one height, made in the height after next.
-#[derive(Clone, Debug)]
-pub(super) struct AuditPlan {
-    /// The digest of the audited proposal.
-    digest: ProposalDigest,
-    seed: Signature,
-    /// Sorted by the rounds of their models, because the trailing model only goes forward.
-    repetitions: Vec<Repetition>,
-    /// Number of repetitions that were asked for.
-    asked: usize,
-    /// Whether any was measured.
-    measured: bool,
-    /// The measured bytes, and abstentions where nothing was measured.
-    bytes: Vec<u8>,
-}
-
-impl AuditPlan {
-    /// Whether the other model of this assignment was tried, and was the right one.
-    fn fits(&self, next: &Repetition) -> bool {
-        let repeated = &self.bytes[next.start..][..next.records.len()];
-        audit::fit(&next.records, repeated) > FITS
-    }
-
-    /// The seed and the results, if there are any for the proposal with this digest.
-    pub(super) fn report(&self, digest: ProposalDigest) -> Option<Vec<u8>> {
-        let counts = self.measured && self.digest == digest;
-        counts.then(|| [&self.seed.0[..], &self.bytes].concat())
-    }
-}
 
 impl ProjectedTraining {
     /// The next audit to be made in `height`, unless it is too early for it. Audits are spread over the height. If
@@ -84,8 +29,7 @@ impl ProjectedTraining {
         let manifest = &run.rules.manifest;
         let audited =
             height.checked_sub(AUDIT_LAG).filter(|_| manifest.subspace.audit_permille > 0)?;
-        if manifest.ruleset().subspace.repeated_audits
-            && deciding.settings(audited)?.roster_len <= audit::DOUBTERS_MIN
+        if deciding.settings(audited)?.roster_len <= audit::DOUBTERS_MIN
         {
             // So few auditors reach no verdict.
             return None;
@@ -123,7 +67,7 @@ impl ProjectedTraining {
         let me = deciding.chain.origin_at(&run.me, settings)?;
         let seed = audit::seed(&rules.genesis_id, Height(height), &digest, &run.keys);
         let gradient = run.config.gradient;
-        let watch = &deciding.settings(height + AUDIT_LAG)?.subspace().watch;
+        let watch = &deciding.settings(height + AUDIT_LAG)?.projected().watch;
         let auditor = Auditor { origin: me, seed: &seed, watch };
         let open = rules.manifest.subspace.staleness > 1;
         let mut bytes = 0;
@@ -133,39 +77,23 @@ impl ProjectedTraining {
             let positions = &positions[..positions.len().min(repeated(gradient))];
             let audited = records.select(origin, within, positions)?;
             let rows = records.ledger.segment(origin)?.tag.into();
-            let plan = settings.subspace().spsa;
-            let assignment: Vec<_> = match plan {
-                Some(plan) => spsa::deal(run, settings, plan, round).assignment(origin).collect(),
-                None => self.rounds.slot_order(run, round, settings).assignment(origin).collect(),
-            };
+            let whole = 0..positions.iter().max().map_or(0, |last| last + 1);
+            let assignment = self.rounds.updater.slots(run, settings, round, origin, whole);
             let slots = positions.iter().map(|&position| assignment.get(position).copied());
             let slots = slots.collect::<Option<Vec<_>>>()?.into();
             let owner = *deciding.state().roster().id(origin)?;
-            let path = path_of(run, round, origin, settings, rows);
             let start = bytes;
             bytes += positions.len();
             if !records.is_repeatable(origin, gradient) {
                 continue;
             }
-            let assignment = Assignment {
-                round: Round(round),
-                slots,
-                owner,
-                rows,
-                gradient,
-                path,
-                probes: None,
-                spsa_rows: plan.map(|plan| plan.rows),
-                row_holders: settings.subspace().row_holders.clone(),
-            };
+            let assignment = Assignment { rows, ..Assignment::new(Round(round), slots, owner, gradient) };
             // The member had closed all earlier rounds, or all but the last one. Nobody knows which, so both models are
             // tried.
             for to in round.saturating_sub(open.into())..=round {
-                let probes = self.probes((run, deciding), settings, (round, origin), to);
-                if probes.is_none() && rules.manifest.has_adaptive_probes() {
-                    continue;
-                }
-                let assignment = Assignment { probes, ..assignment.clone() };
+                let held = Held { run, deciding, own: &self.own };
+                let completed = self.rounds.updater.complete(held, origin, to, assignment.clone());
+                let Some(assignment) = completed else { continue };
                 let records = audited.clone();
                 repetitions.push(Repetition { start, assignment, to, records });
             }
@@ -191,18 +119,18 @@ impl ProjectedTraining {
         // It was asked for just now.
         let planned = work.and_then(|work| work.repetitions.get(work.asked.checked_sub(1)?));
         let to = planned.ok_or(Forgotten)?.to;
-        if self.rounds.trailing.is_some_and(|trailing| trailing >= to) {
+        if self.trailing.is_some_and(|trailing| trailing >= to) {
             return Ok(None);
         }
-        let before = self.rounds.trailing.take();
-        let trail = match before.and_then(|trailing| self.rounds.between(rules, trailing, to)) {
+        let before = self.trailing.take();
+        let trail = match before.and_then(|trailing| self.rounds.applied.between(trailing, to)) {
             Some(changes) => Trail { anew: false, changes },
             None => {
-                let changes = self.take_back_from(rules, Round(to)).ok_or(Forgotten)?;
+                let changes = self.rounds.applied.take_back_from(Round(to)).ok_or(Forgotten)?;
                 Trail { anew: true, changes }
             }
         };
-        self.rounds.trailing = Some(to);
+        self.trailing = Some(to);
         Ok(Some(trail))
     }
 
@@ -216,7 +144,7 @@ impl ProjectedTraining {
     ) {
         let audited = run.rules.height_of(assignment.round.0);
         let Some(exponent) =
-            deciding.settings(audited).map(|settings| settings.subspace().exponent)
+            deciding.settings(audited).map(|settings| settings.projected().exponent)
         else {
             return;
         };
@@ -224,7 +152,7 @@ impl ProjectedTraining {
         let Some(work) = own.and_then(|own| own.work.as_mut()) else { return };
         let planned = work.repetitions.iter().find(|planned| planned.assignment == *assignment);
         let Some(Repetition { start, records, .. }) = planned else { return };
-        let repeated = grads.iter().map(|grad| byte_of(run, *grad, exponent));
+        let repeated = grads.iter().map(|grad| self.rules.estimator.byte(*grad, exponent));
         let repeated: Vec<u8> = repeated.take(records.len()).collect();
         let before = &mut work.bytes[*start..][..repeated.len()];
         // Of the two models, the one of the records fits better.

@@ -3,21 +3,20 @@
 //! A member outside the committee sends nothing, and counts as present until it misses a turn. One that was away
 //! sends records unasked. They have no weight, but it can be drawn again.
 
-use super::records::Records;
+use crate::protocol::training::projected::records::Records;
 use crate::base::id::{Origin, RunId};
-use crate::protocol::agreed::HeightSettings;
 use crate::protocol::run_state::RunState;
 use crate::run::manifest::{DataMode, Manifest};
 use crate::spsa::committee::{self, Committee};
 
 /// The committee of the first two heights. No records are decided by then, so it follows from the run's seed.
 fn first(manifest: &Manifest) -> Option<Committee> {
-    let founders = Vec::from_iter((0..manifest.founders.count() as u16).map(Origin));
+    let founders: Vec<Origin> = (0..manifest.founders.count() as u16).map(Origin).collect();
     Committee::default().next(&founders, 0, &manifest.draws())
 }
 
 /// The `active` members that send in a height. `None` if all may.
-pub(super) fn senders(
+pub(in crate::protocol) fn senders(
     manifest: &Manifest,
     state: &RunState,
     height: u64,
@@ -27,22 +26,17 @@ pub(super) fn senders(
         return None;
     }
     let senders = match state.before_last(height) {
-        Some(before) => before.subspace().committee.as_ref()?.senders(active),
+        Some(before) => before.estimator()?.spsa()?.committee.as_ref()?.senders(active),
         None => first(manifest)?.senders(active),
     };
     (!senders.is_empty()).then_some(senders)
 }
 
-/// Whether a member is there, and waits for its turn.
-pub(super) fn rests(settings: &HeightSettings, member: Origin) -> bool {
-    !settings.subspace().is_sender(member) && settings.active.binary_search(&member).is_ok()
-}
-
 /// Whether each origin counts as present after a decided height, in which the senders have these `quotas`.
-pub(super) fn presence(records: Records<'_>, quotas: &[u32]) -> Vec<bool> {
+pub(in crate::protocol) fn presence(records: Records<'_>, quotas: &[u32]) -> Vec<bool> {
     let Records { state, settings, .. } = records;
     let is_present = |(origin, quota): (Origin, &u32)| {
-        if settings.subspace().is_sender(origin) {
+        if settings.projected().is_sender(origin) {
             return *quota > 0;
         }
         // A member that has joined is in no earlier list.
@@ -55,7 +49,7 @@ pub(super) fn presence(records: Records<'_>, quotas: &[u32]) -> Vec<bool> {
 }
 
 /// The committee of the height after next. The decided height has added this `update` to the model.
-pub(super) fn next(
+pub(in crate::protocol) fn next(
     manifest: &Manifest,
     state: &RunState,
     present: &[bool],
@@ -65,9 +59,9 @@ pub(super) fn next(
         return None;
     }
     let members = (0..).map(Origin).zip(present).filter(|(_, is_present)| **is_present);
-    let members = Vec::from_iter(members.map(|(origin, _)| origin));
+    let members: Vec<Origin> = members.map(|(origin, _)| origin).collect();
     let before = match state.last() {
-        Some(last) => last.subspace().committee.clone(),
+        Some(last) => last.projected().estimator.spsa().and_then(|last| last.committee.clone()),
         None => first(manifest),
     };
     let is_private = manifest.data_mode == DataMode::Private;

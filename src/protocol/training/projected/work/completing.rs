@@ -1,6 +1,6 @@
 //! When a node adds no more records to a height.
 
-use super::ProjectedTraining;
+use super::state::ProjectedTraining;
 use crate::base::id::Origin;
 use crate::base::time::Time;
 use crate::protocol::LAG_ROUNDS;
@@ -18,8 +18,8 @@ impl ProjectedTraining {
         };
         // The height is closed here, so the next measurement is beyond it. The one under way still counts.
         if deciding.is_complete(height)
-            || self.rounds.closed < end
-            || self.is_measuring_before(run, end)
+            || self.rounds.closed() < end
+            || self.worker.is_measuring_before(run, end)
         {
             return false;
         }
@@ -31,10 +31,8 @@ impl ProjectedTraining {
                 || ledger.segment(*origin).is_some_and(|segment| segment.closed)
                 || ledger.evidence().contains_key(origin)
         };
-        let is_whole = match &self.awaiting {
-            Some(awaiting) => awaiting.members(deciding, height).all(|origin| beyond(&origin)),
-            None => self.rounds.closed >= end + LAG_ROUNDS || settings.active.iter().all(beyond),
-        };
+        let lags = self.rounds.closed() >= end + LAG_ROUNDS;
+        let is_whole = self.pacer.is_whole(deciding, settings, lags, &beyond);
         is_whole || self.complete_due(run, deciding).is_some_and(|due| due <= now)
     }
 
@@ -42,12 +40,12 @@ impl ProjectedTraining {
     pub(super) fn complete_due(&self, run: &Run, deciding: &Deciding) -> Option<Time> {
         let height = deciding.certified();
         let is_open = !deciding.is_complete(height)
-            && !self.is_measuring_before(run, run.rules.first_round(height + 1));
+            && !self.worker.is_measuring_before(run, run.rules.first_round(height + 1));
         let closed_at = self.own.get(&height)?.closed_at.filter(|_| is_open)?;
-        if let Some(wait) = self.awaiting.as_ref().and_then(|it| it.height_wait(run, height)) {
+        if let Some(wait) = self.pacer.height_wait(run, height) {
             return Some(closed_at + wait);
         }
-        let round_s = self.own_round_s(run).unwrap_or(0.0);
+        let round_s = self.pacer.round_s(run).unwrap_or(0.0);
         Some(closed_at + run.config.patience.max(Time::from_secs_f64(2.0 * round_s)))
     }
 
