@@ -27,7 +27,8 @@ fn main() {
     let active: Vec<Origin> = (0..NODES as u16).map(Origin).collect();
     let mut rng = KeyedRng::from_seed("rumormill v1 bench", 0, 0);
     let mut round = |number: u64| {
-        let slot_order = SlotOrder::new(Dealing::of(&template), &RunId([1; 32]), Round(number), NODES, &active);
+        let slot_order =
+            SlotOrder::new(Dealing::of(&template), &RunId([1; 32]), Round(number), NODES, &active);
         let mut values = RoundValues { slots: vec![Vec::new(); slot_order.slots()] };
         let signals: Vec<f32> = values.slots.iter().map(|_| rng.symmetric(0.4)).collect();
         for &origin in &active {
@@ -61,7 +62,8 @@ fn main() {
                 let window: Vec<&RoundRecords> = kept.iter().chain([&newest]).collect();
                 let (choice, last) =
                     (choose(&manifest, &window, electorate), window[window.len() - 1]);
-                black_box(round_update(manifest.rule(),
+                black_box(round_update(
+                    manifest.rule(),
                     OuterStep::Length(0.2),
                     last,
                     choice,

@@ -19,7 +19,6 @@
 use super::sums::Window;
 use super::trust::{AVERAGING_CLIP, put_out};
 use super::{Aggregator, Choice, Combination, Momenta};
-use crate::base::id::Origin;
 
 /// A member needs this part of the median score, in the long run.
 const REPUTATION_MIN: f64 = 0.5;

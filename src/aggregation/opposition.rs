@@ -7,7 +7,6 @@
 
 use super::cosines::{self, Cosines, median_variance};
 use super::{Aggregator, Choice, Combination, Momenta, Reputation, upper_median};
-use crate::base::id::Origin;
 
 /// The lowest sum of weighted scores with which a member counts: four rounds against an agreement of 0.1.
 const TOTAL_MIN: f64 = -0.04;

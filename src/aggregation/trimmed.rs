@@ -29,6 +29,7 @@ pub(super) fn of_slot(values: &[(Origin, f64)], weights: &[f64], faulty: usize) 
 mod tests {
     use super::super::tests::{LIMITS, momenta, round};
     use super::*;
+    use crate::aggregation::Limits;
 
     #[test]
     fn the_share_that_may_be_faulty_is_cut_at_each_end() {

@@ -2,14 +2,16 @@
 
 use std::sync::Arc;
 
-use super::agreed::Successor;
 use super::deciding::Situation;
+use super::message::Response;
 use super::method::Notice;
-use super::{Entry, Event, Offence, Output, Protocol, StoredHeight};
+use super::node::Protocol;
+use super::output::{Entry, Event, Offence, Output};
+use super::run_state::step::NextState;
+use super::stored::StoredHeight;
 use crate::base::id::NodeId;
 use crate::base::time::Time;
 use crate::consensus::block::{CertifiedBlock, Proposal};
-use crate::protocol::message::Response;
 
 impl Protocol {
     /// Goes on with the decision on the lowest open height, and with everything that follows from it.
@@ -104,7 +106,7 @@ impl Protocol {
     pub(super) fn commit(&mut self, now: Time, out: &mut Vec<Output>) {
         let block = self.deciding.settle(now);
         self.tell(Notice::Decided(&block), now, out);
-        let Successor { state, exclusions, verdict } = self.successor(&block);
+        let NextState { state, exclusions, verdict } = self.next_state(&block);
         self.deciding.advance(&self.run, &block, state, verdict, out);
         self.tell(Notice::Committed(&exclusions), now, out);
         self.note_finished(now, out);
@@ -121,7 +123,7 @@ impl Protocol {
     }
 
     /// The state after the settled block. The nodes of one process derive it once.
-    fn successor(&mut self, block: &Proposal) -> Successor {
+    fn next_state(&mut self, block: &Proposal) -> NextState {
         let (height, certified) = (self.certified(), self.certified_verdict.take());
         let cache = self.run.cache.as_ref().zip(self.deciding.certified_key(height));
         if let Some(known) = cache.and_then(|(cache, key)| cache.lock().next_state(height, &key)) {
@@ -130,7 +132,7 @@ impl Protocol {
         let conclusion = certified.unwrap_or_else(|| self.training.0.conclude(self.node()));
         let state = Arc::new(self.state().next(&self.run.rules, block, &conclusion));
         let verdict = self.manifest().stores_verdicts().then_some(conclusion.update);
-        let next = Successor {
+        let next = NextState {
             state,
             exclusions: conclusion.exclusions,
             verdict: verdict.unwrap_or_default().into(),

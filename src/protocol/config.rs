@@ -2,7 +2,8 @@
 
 use std::collections::BTreeMap;
 
-use super::CatchUp;
+use serde::{Deserialize, Serialize};
+
 use crate::base::id::NodeId;
 use crate::base::keys::Keys;
 use crate::base::time::Time;
@@ -116,3 +117,18 @@ pub struct Config {
     #[default(Time::from_millis(500))]
     pub answer_wait_min: Time,
 }
+
+/// Where the model of a node that is far behind comes from.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum CatchUp {
+    /// The way that takes less time by estimate.
+    #[default]
+    Auto,
+    /// The whole history is fetched, checked and replayed.
+    History,
+    /// The newest model that voters name, if there is one.
+    Checkpoint,
+}
+
+crate::base::named!(CatchUp, "way to catch up");

@@ -1,13 +1,15 @@
 //! Frames of neighbors: each part takes what concerns it, and the neighbor gets an answer.
 
 use super::deciding::{Statement, Taken};
+use super::in_process::Passed;
+use super::message::{Exchange, Frame, Stage, Start};
 use super::method::Notice;
-use super::{Entry, Event, Offence, Output, Passed, Protocol};
+use super::node::Protocol;
+use super::output::{Entry, Event, Offence, Output};
 use crate::base::id::{Height, NodeId, Origin};
 use crate::base::time::Time;
 use crate::consensus::block::Control;
 use crate::consensus::ledger::{InsertError, Inserted};
-use crate::protocol::message::{Exchange, Frame, Stage, Start};
 use crate::run::manifest::Manifest;
 
 impl Protocol {

@@ -1,12 +1,12 @@
 //! What comes into the protocol.
 
-use super::Passed;
+use super::in_process::Passed;
+use super::message::Response;
 use crate::base::id::NodeId;
 use crate::base::time::Time;
 use crate::consensus::blob::{Blob, BlobId};
 use crate::consensus::block::ModelDigest;
 use crate::consensus::ticket::Revocation;
-use crate::protocol::message::Response;
 use crate::sparse::gram::Gram;
 use crate::sparse::job::Trained;
 use crate::spsa::rating::job::Objections;

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use bincode::{Decode, Encode};
 
-use super::StoredHeight;
+use super::stored::StoredHeight;
 use crate::base::codec::{self, DecodeError, FRAME_LEN_MAX, RESPONSE_LEN_MAX};
 use crate::base::id::{NodeId, RunId};
 use crate::consensus::blob::{BlobId, Piece};
@@ -398,5 +398,24 @@ impl Response {
     /// Not an answer, or larger than [`RESPONSE_LEN_MAX`].
     pub fn decode(bytes: &[u8]) -> Result<Response, DecodeError> {
         codec::decode::<Response, RESPONSE_LEN_MAX>(bytes)
+    }
+}
+
+impl Response {
+    /// The answer with these heights.
+    pub fn of_heights(heights: Vec<StoredHeight>) -> Response {
+        match heights.iter().all(|height| height.verdict.is_empty()) {
+            true => Response::History(heights.into_iter().map(|height| height.block).collect()),
+            false => Response::JudgedHistory(heights),
+        }
+    }
+
+    /// Its certified heights, if it is history.
+    pub fn into_heights(self) -> Vec<StoredHeight> {
+        match self {
+            Response::History(blocks) => blocks.into_iter().map(Into::into).collect(),
+            Response::JudgedHistory(heights) => heights,
+            _ => Vec::new(),
+        }
     }
 }

@@ -6,11 +6,13 @@
 
 use serde::{Deserialize, Serialize};
 
-use super::agreed::{Conclusion, Exclusions};
+use super::agreed::height::{Conclusion, Exclusions};
 use super::blobs::Blobs;
 use super::deciding::Deciding;
+use super::input::Input;
+use super::neighbors::{Neighbors, Tempo};
+use super::output::{Output, Stats};
 use super::run::Run;
-use super::{Input, Neighbors, Output, Stats, Tempo};
 use crate::base::id::{Height, Origin, Round};
 use crate::base::time::Time;
 use crate::consensus::blob::BlobId;

@@ -7,7 +7,10 @@ use serde::{Deserialize, Serialize};
 use thiserror::Error;
 
 use super::decided::decision::Decision;
-use super::{Passed, Snapshot, StoredHeight};
+use super::in_process::Passed;
+use super::message::{Request, Start};
+use super::run_state::snapshot::Snapshot;
+use super::stored::StoredHeight;
 use crate::base::id::{Height, NodeId, Origin, Round};
 use crate::base::time::Time;
 use crate::consensus::blob::{Blob, BlobId};
@@ -17,7 +20,6 @@ use crate::consensus::header::Header;
 use crate::consensus::ledger::{Evidence, Segment, StoredSegment};
 use crate::consensus::simplex::{Ballot, View};
 use crate::learner::Change;
-use crate::protocol::message::{Request, Start};
 use crate::run::guard::Rollback;
 use crate::run::manifest::Manifest;
 use crate::sparse::gram::Comparison;
@@ -372,4 +374,36 @@ pub enum Event {
         /// The digest chain after the last height.
         digest: ChainDigest,
     },
+}
+
+impl From<StoredHeight> for Entry {
+    /// A height without a verdict has the bytes of log 04.
+    fn from(height: StoredHeight) -> Entry {
+        if height.verdict.is_empty() {
+            Entry::Certified(height.block)
+        } else {
+            Entry::Judged(height)
+        }
+    }
+}
+
+impl Entry {
+    /// Its block, if it is a certified height.
+    pub fn block(&self) -> Option<&CertifiedBlock> {
+        match self {
+            Entry::Certified(block)
+            | Entry::Decided(block, _)
+            | Entry::Judged(StoredHeight { block, .. }) => Some(block),
+            _ => None,
+        }
+    }
+
+    /// The certified height that it is, as neighbors get it. They derive its decision themselves.
+    pub fn into_height(self) -> Option<StoredHeight> {
+        match self {
+            Entry::Certified(block) | Entry::Decided(block, _) => Some(block.into()),
+            Entry::Judged(height) => Some(height),
+            _ => None,
+        }
+    }
 }

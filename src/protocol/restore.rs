@@ -1,7 +1,9 @@
 //! How a node restores its state from its log.
 
 use super::method::Notice;
-use super::{Entry, Offence, Output, Protocol, StoredHeight};
+use super::node::Protocol;
+use super::output::{Entry, Offence, Output};
+use super::stored::StoredHeight;
 use crate::base::id::Height;
 use crate::base::time::Time;
 use crate::consensus::blob::{Blob, BlobId};

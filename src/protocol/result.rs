@@ -1,62 +1,17 @@
 //! The [signed result](crate::consensus::result) of a run: finished nodes collect its signatures, and a
 //! node that is behind skips to it.
 
-use std::collections::{BTreeMap, BTreeSet};
-
+use super::config::CatchUp;
 use super::message::Frame;
-use super::{CatchUp, Offence, Output, Protocol};
+use super::node::Protocol;
+use super::output::{Offence, Output};
+use super::result_offers::Offer;
 use crate::base::codec::{FRAME_LEN_MAX, encoded_len};
 use crate::base::id::{Height, NodeId, Origin};
 use crate::base::time::Time;
 use crate::consensus::block::ModelDigest;
 use crate::consensus::header::{Header, KnownVoters};
 use crate::consensus::result::SignedResult;
-
-/// What a node knows of the run's result.
-#[derive(Debug, Default)]
-pub(super) struct Results {
-    /// This node's own result, with the signatures that it has for it.
-    own: Option<SignedResult>,
-    /// The results that neighbors can send. Enough voters have signed each.
-    offers: BTreeMap<NodeId, Offer>,
-    /// When this node skips to one of them. Until then, it tries to finish with its whole history.
-    due: Option<Time>,
-    /// The neighbor from which the caller is fetching the result.
-    source: Option<NodeId>,
-    /// The neighbors whose full queues may have dropped this node's result.
-    unsent: BTreeSet<NodeId>,
-}
-
-#[derive(Debug)]
-struct Offer {
-    certified: Height,
-    model: ModelDigest,
-    /// All headers that have changed the voters.
-    handovers: Vec<Header>,
-}
-
-impl Results {
-    pub(super) fn deadline(&self) -> Option<Time> {
-        if self.source.is_none() && !self.offers.is_empty() { self.due } else { None }
-    }
-
-    /// Notes that a download from this neighbor has failed.
-    pub(super) fn note_failed(&mut self, from: &NodeId) {
-        self.source.take_if(|source| source == from);
-    }
-
-    pub(super) fn disconnect(&mut self, peer: &NodeId) {
-        self.offers.remove(peer);
-        self.unsent.remove(peer);
-    }
-
-    /// Notes that a frame to a neighbor was dropped.
-    pub(super) fn note_not_sent(&mut self, peer: NodeId) {
-        if self.own.is_some() {
-            self.unsent.insert(peer);
-        }
-    }
-}
 
 impl Protocol {
     /// Whether the model that the caller was asked to fetch is the run's result.

@@ -3,8 +3,9 @@
 use std::fmt::Debug;
 use std::sync::Arc;
 
-use super::agreed::{HeightOutcome, HeightSettings, MethodSettings};
-use super::run_state::{RunState, SNAPSHOT_LEN_MAX};
+use super::agreed::height::{HeightOutcome, HeightSettings, MethodSettings};
+use super::limits::SNAPSHOT_LEN_MAX;
+use super::run_state::state::RunState;
 use crate::base::id::{Height, Origin, RunId};
 use crate::base::keys::Scheme;
 use crate::consensus::blob::BlobId;
@@ -56,7 +57,13 @@ pub(super) trait MethodRules: Debug + Send + Sync {
     }
 
     /// The outcome in the stored verdict on a decided height. `None` if it does not fit the height.
-    fn read_verdict(&self, _: &Manifest, _: &HeightSettings, _: &Ledger, _: &[u8]) -> Option<HeightOutcome> {
+    fn read_verdict(
+        &self,
+        _: &Manifest,
+        _: &HeightSettings,
+        _: &Ledger,
+        _: &[u8],
+    ) -> Option<HeightOutcome> {
         None
     }
 
@@ -107,11 +114,7 @@ pub struct Rules {
 }
 
 impl Rules {
-    pub(super) fn new(
-        manifest: Manifest,
-        scheme: Scheme,
-        method: Arc<dyn MethodRules>,
-    ) -> Rules {
+    pub(super) fn new(manifest: Manifest, scheme: Scheme, method: Arc<dyn MethodRules>) -> Rules {
         let (id, ticket_id, shape) =
             (manifest.run_id(), manifest.ticket_id(), method.shape(&manifest));
         Rules { manifest, id, ticket_id, genesis_id: id, scheme, method, shape }

@@ -1,6 +1,8 @@
 //! What a node of a run knows from the start.
 
-use super::{Cache, Config, Rules};
+use super::config::Config;
+use super::in_process::Cache;
+use super::rules::Rules;
 use crate::base::id::NodeId;
 use crate::base::keys::Keys;
 

@@ -7,8 +7,6 @@ use std::sync::Arc;
 
 use bincode::{Decode, Encode};
 
-use super::Entry;
-use super::message::Response;
 use crate::consensus::block::CertifiedBlock;
 
 /// A certified height.
@@ -26,54 +24,6 @@ impl From<CertifiedBlock> for StoredHeight {
     }
 }
 
-impl From<StoredHeight> for Entry {
-    /// A height without a verdict has the bytes of log 04.
-    fn from(height: StoredHeight) -> Entry {
-        match height.verdict.is_empty() {
-            true => Entry::Certified(height.block),
-            false => Entry::Judged(height),
-        }
-    }
-}
-
-impl Entry {
-    /// Its block, if it is a certified height.
-    pub fn block(&self) -> Option<&CertifiedBlock> {
-        match self {
-            Entry::Certified(block) | Entry::Decided(block, _) | Entry::Judged(StoredHeight { block, .. }) => Some(block),
-            _ => None,
-        }
-    }
-
-    /// The certified height that it is, as neighbors get it. They derive its decision themselves.
-    pub fn into_height(self) -> Option<StoredHeight> {
-        match self {
-            Entry::Certified(block) | Entry::Decided(block, _) => Some(block.into()),
-            Entry::Judged(height) => Some(height),
-            _ => None,
-        }
-    }
-}
-
-impl Response {
-    /// The answer with these heights.
-    pub fn of_heights(heights: Vec<StoredHeight>) -> Response {
-        match heights.iter().all(|height| height.verdict.is_empty()) {
-            true => Response::History(heights.into_iter().map(|height| height.block).collect()),
-            false => Response::JudgedHistory(heights),
-        }
-    }
-
-    /// Its certified heights, if it is history.
-    pub fn into_heights(self) -> Vec<StoredHeight> {
-        match self {
-            Response::History(blocks) => blocks.into_iter().map(Into::into).collect(),
-            Response::JudgedHistory(heights) => heights,
-            _ => Vec::new(),
-        }
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -81,7 +31,8 @@ mod tests {
     use crate::base::keys::Keys;
     use crate::base::time::Time;
     use crate::consensus::blob::{Blob, BlobId};
-    use crate::protocol::agreed::{HeightOutcome, MethodOutcome};
+    use crate::protocol::agreed::height::{HeightOutcome, MethodOutcome};
+    use crate::protocol::message::Response;
     use crate::protocol::{Config, Input, Offence, Output, Protocol};
     use crate::run::manifest::{Founders, Manifest};
     use crate::sparse::job::Trained;

@@ -480,6 +480,8 @@ fn passes(assignment: &Assignment, manifest: &Manifest) -> u64 {
 }
 
 #[cfg(test)]
+mod decided;
+#[cfg(test)]
 mod direct;
 #[cfg(test)]
 mod result;

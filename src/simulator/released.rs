@@ -87,8 +87,11 @@ impl Log {
         let first = heights.saturating_sub(node.rules().looked_back()) as usize;
         let last = self.entries[first..].iter().filter_map(Entry::block).cloned().collect();
         let snapshot = node.deciding().chain.snapshot(node.rules(), Height(heights), last).unwrap();
-        let digests =
-            [node.digest().0, model.state().hash(), blake3::hash(&snapshot.encode()).into()];
+        let digests = [
+            node.digest().0,
+            model.state().hash(),
+            blake3::hash(&snapshot.released_bytes()).into(),
+        ];
         format!("{heights} {}", digests.map(|digest| hex::encode(&digest[..8])).join(" "))
     }
 }

@@ -14,7 +14,9 @@ use bincode::{Decode, Encode};
 use super::deal::Deal;
 use super::lb8::{self, Histogram};
 use super::update::{self, CLIP, RoundUpdate};
-use crate::aggregation::{Aggregator, BlockValues, Choice, Limits, Momenta, ProbedRound, RoundRecords, Rule};
+use crate::aggregation::{
+    Aggregator, BlockValues, Choice, Limits, Momenta, ProbedRound, RoundRecords, Rule,
+};
 use crate::base::float::pow2_f64;
 use crate::base::id::{Origin, Slot};
 use crate::model::direction::PAGE_SLOTS;
@@ -68,12 +70,7 @@ pub struct Values {
 
 impl Values {
     /// Decodes the members' bytes, which have the scale `2^exponent`. Members are in roster order.
-    pub fn new(
-        limit: SizeLimit,
-        deal: Deal,
-        exponent: i32,
-        bytes: &[(Origin, &[u8])],
-    ) -> Values {
+    pub fn new(limit: SizeLimit, deal: Deal, exponent: i32, bytes: &[(Origin, &[u8])]) -> Values {
         let histograms = Vec::from_iter(bytes.iter().map(|&(_, bytes)| Histogram::of(bytes)));
         let size = |record: &Histogram| (record.count() >= SIZED_MIN).then(|| record.rms());
         let sizes = Vec::from_iter(histograms.iter().map(size));

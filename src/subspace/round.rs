@@ -43,8 +43,8 @@ use crate::base::sample::KeyedRng;
 use crate::model::direction::PAGE_SLOTS;
 use crate::model::params::coefficients;
 use crate::run::manifest::{Manifest, SLOTS_MAX};
-use crate::spsa::lb8;
 use crate::spsa::aggregation::SIZED_MIN;
+use crate::spsa::lb8;
 use crate::spsa::update::{self, CLIP, RoundUpdate};
 
 /// The order of slots in one round, for every origin.

@@ -1,4 +1,4 @@
-//! The files of the commands, the library, the daemon and the language models import each other in one direction only.
+//! The files of the commands, the library, the daemon, the protocol and the language models import each other in one direction only.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -12,7 +12,8 @@ use super::manual::root;
 fn paths_in(source: &str, module: &str) -> BTreeSet<String> {
     let code = source.split("#[cfg(test)]\nmod tests").next().unwrap_or(source);
     let lines = code.lines().filter(|line| !line.trim_start().starts_with("//"));
-    let code = Vec::from_iter(lines).join(" ");
+    // A visibility names a module without using it.
+    let code = lines.collect::<Vec<_>>().join(" ").replace("pub(in crate::", "pub(in ");
     let parent = module.rsplit_once("::").map_or("", |(parent, _)| parent);
     let is_path = |letter: char| letter.is_alphanumeric() || "_:#".contains(letter);
     let path_at =
@@ -73,6 +74,14 @@ fn no_file_of_the_commands_the_library_or_the_daemon_is_part_of_an_import_cycle(
 }
 
 #[test]
+fn no_file_of_the_protocol_is_part_of_an_import_cycle() {
+    let mut modules = modules("src", &["protocol"]);
+    modules.retain(|module, _| !module.ends_with("::tests"));
+    assert!(modules.contains_key("protocol::training::projected::conclusion"));
+    assert_eq!(cycles(&modules), Vec::<Vec<&str>>::new());
+}
+
+#[test]
 fn no_file_of_the_language_models_is_part_of_an_import_cycle() {
     let mut modules = modules("node/language/src", &[""]);
     modules.retain(|module, _| !module.starts_with("tests"));
@@ -87,6 +96,7 @@ fn cycles_are_found_through_groups_parents_and_declarations() {
         cycles(&files.map(|(module, source)| (module.into(), source.into())).into()).len()
     };
     assert_eq!(count("// crate::cli::b"), 0);
+    assert_eq!(count("pub(in crate::cli) fn run() {}"), 0);
     assert_eq!(count("use crate::cli::{b, c};"), 1);
     assert_eq!(count("use super::Cli;"), 1);
 }

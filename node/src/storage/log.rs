@@ -259,7 +259,9 @@ impl Store {
         self.note(entry, offset, payload.len());
         push_entry(&mut self.buffer, &payload);
         self.urgent |= match entry {
-            Entry::Certified(_) | Entry::Judged(_) | Entry::Decided(..) | Entry::Point { .. } => false,
+            Entry::Certified(_) | Entry::Judged(_) | Entry::Decided(..) | Entry::Point { .. } => {
+                false
+            }
             Entry::Own { .. } => self.sync == Sync::Always,
             _ => true,
         };

@@ -68,7 +68,9 @@ impl ProjectedSettings {
     }
 
     pub(crate) fn spsa(&self) -> &SpsaSettings {
-        let EstimatorSettings::Spsa(spsa) = &self.estimator else { unreachable!("{ONE_ESTIMATOR}") };
+        let EstimatorSettings::Spsa(spsa) = &self.estimator else {
+            unreachable!("{ONE_ESTIMATOR}")
+        };
         spsa
     }
 

@@ -68,7 +68,8 @@ impl Holder {
 
     /// Whether it gets a blob from its author without asking.
     pub(super) fn awaits_push(&self, id: &BlobId) -> bool {
-        super::is_small(id) && self.direct_at.is_some_and(|height| height.abs_diff(id.height) <= 1)
+        super::sizes::is_small(id)
+            && self.direct_at.is_some_and(|height| height.abs_diff(id.height) <= 1)
     }
 
     /// Notes that it pushes a blob. It owes the pieces as if it had been asked for them. That

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
-use super::BLOBS_MAX;
+use super::sizes::BLOBS_MAX;
 use crate::base::id::NodeId;
 use crate::consensus::blob::{Blob, BlobId};
 

@@ -70,7 +70,8 @@ impl Update {
         match self {
             Update::Blocks { counting, table, limit, rounds } if table.is_valid() => {
                 let decided = rounds.get(within)?;
-                let Counted { bytes, choice } = counting.counted(block, within, &decided.weighed)?;
+                let Counted { bytes, choice } =
+                    counting.counted(block, within, &decided.weighed)?;
                 let deal = Deal::new(*table, draws, round, counting.roster_len, &counting.dealt_to);
                 let values = Values::new(*limit, deal, counting.exponent, &bytes);
                 let faulty = decided.weighed.faulty;
@@ -79,7 +80,8 @@ impl Update {
             }
             Update::Slots { counting, dealing, clipping, rounds } if dealing.is_valid() => {
                 let decided = rounds.get(within)?;
-                let Counted { bytes, choice } = counting.counted(block, within, &decided.weighed)?;
+                let Counted { bytes, choice } =
+                    counting.counted(block, within, &decided.weighed)?;
                 let values = values_of_bytes(counting.exponent);
                 let mut assignments = MemberUpdates::default();
                 for (origin, part) in bytes {
@@ -91,7 +93,9 @@ impl Update {
                     SlotOrder::new(*dealing, draws, round, counting.roster_len, &counting.dealt_to);
                 let records = assignments.by_slot(&order).into();
                 let faulty = decided.weighed.faulty;
-                Some(round_update(&counting.combining, decided.step, &records, choice, faulty).pages)
+                Some(
+                    round_update(&counting.combining, decided.step, &records, choice, faulty).pages,
+                )
             }
             Update::Point => Some(Vec::new()),
             Update::Blocks { .. } | Update::Slots { .. } => None,

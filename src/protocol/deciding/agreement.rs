@@ -3,12 +3,12 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use super::super::{Entry, Output};
 use crate::base::id::Origin;
 use crate::base::time::Time;
 use crate::consensus::block::{Electorate, Proposal, ProposalDigest};
 use crate::consensus::ledger::Ledger;
 use crate::consensus::simplex::{Ballot, Broadcast, Decision, Heard, View};
+use crate::protocol::output::{Entry, Output};
 
 /// Maximum number of proposals that are kept before a vote for them is known.
 const UNNAMED_MAX: usize = 8;

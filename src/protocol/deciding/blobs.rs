@@ -5,14 +5,14 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::super::Rules;
-use super::super::agreed::HeightSettings;
-use super::super::run_state::RunState;
 use super::heights::HeightState;
 use crate::base::id::Origin;
 use crate::consensus::blob::{Blob, BlobId};
 use crate::consensus::block::Proposal;
 use crate::consensus::ledger::Ledger;
+use crate::protocol::agreed::height::HeightSettings;
+use crate::protocol::rules::Rules;
+use crate::protocol::run_state::state::RunState;
 
 /// Number of heights whose blobs stay in memory beyond those that may be taken back. Checkpoints are made a little later.
 const SPARE_HEIGHTS: u64 = 1;

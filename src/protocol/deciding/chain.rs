@@ -3,12 +3,15 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use super::super::agreed::HeightSettings;
-use super::super::run::Run;
-use super::super::run_state::{RunState, Snapshot};
-use super::super::{Cache, KEPT_HEIGHTS, OPEN_HEIGHTS, Rules, SPARE_HEIGHTS};
 use crate::base::id::{Height, NodeId, Origin};
 use crate::consensus::block::{CertifiedBlock, ChainDigest, MODEL_EVERY};
+use crate::protocol::agreed::height::HeightSettings;
+use crate::protocol::in_process::Cache;
+use crate::protocol::limits::{KEPT_HEIGHTS, OPEN_HEIGHTS, SPARE_HEIGHTS};
+use crate::protocol::rules::Rules;
+use crate::protocol::run::Run;
+use crate::protocol::run_state::snapshot::Snapshot;
+use crate::protocol::run_state::state::RunState;
 
 /// The state of the run, and those before it.
 pub struct Chain {

@@ -1,13 +1,14 @@
 //! How a run starts whose manifest does not name its founders.
 
-use super::super::run::Run;
-use super::super::run_state::RunState;
-use super::super::{Entry, Output};
-use super::{Chain, Deciding};
+use super::chain::Chain;
+use super::state::Deciding;
 use crate::base::id::Origin;
 use crate::base::time::Time;
 use crate::consensus::genesis::{Founding, PRESENT_MAX, Presence};
 use crate::protocol::message::Start;
+use crate::protocol::output::{Entry, Output};
+use crate::protocol::run::Run;
+use crate::protocol::run_state::state::RunState;
 use crate::run::manifest::{Founders, Graph, Manifest, Vacancies};
 
 impl Deciding {

@@ -3,9 +3,6 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use super::super::Rules;
-use super::super::agreed::HeightSettings;
-use super::super::run_state::RunState;
 use super::agreement::Agreement;
 use super::chain::Chain;
 use crate::base::id::Origin;
@@ -15,7 +12,10 @@ use crate::consensus::block::{
     CertifiedBlock, CertifiedSegment, Control, ControlKey, Proposal, ProposalDigest,
 };
 use crate::consensus::ledger::{Ledger, Segment, counts_of_prefix};
-use crate::protocol::Cache;
+use crate::protocol::agreed::height::HeightSettings;
+use crate::protocol::in_process::Cache;
+use crate::protocol::rules::Rules;
+use crate::protocol::run_state::state::RunState;
 
 /// The signature of records that only a certificate covers.
 pub(in crate::protocol) const UNSIGNED: Signature = Signature([0; 64]);

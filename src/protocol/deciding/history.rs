@@ -2,13 +2,11 @@
 
 use std::sync::Arc;
 
-use super::super::agreed::Conclusion;
-use super::super::run::Run;
-use super::super::run_state::{RunState, Snapshot};
-use super::super::{Event, Offence, Output, Rules, StoredHeight};
 use super::agreement::Agreement;
-use super::{Chain, Deciding, Heights, StateSync};
-use crate::protocol::output::Entry;
+use super::chain::Chain;
+use super::heights::Heights;
+use super::state::Deciding;
+use super::state_sync::StateSync;
 use crate::base::id::{Height, Origin};
 use crate::base::time::Time;
 use crate::consensus::blob::BlobId;
@@ -17,6 +15,13 @@ use crate::consensus::genesis::Founding;
 use crate::consensus::header::Header;
 use crate::consensus::ledger::Ledger;
 use crate::consensus::simplex::{Decision, Question};
+use crate::protocol::agreed::height::Conclusion;
+use crate::protocol::output::{Entry, Event, Offence, Output};
+use crate::protocol::rules::Rules;
+use crate::protocol::run::Run;
+use crate::protocol::run_state::snapshot::Snapshot;
+use crate::protocol::run_state::state::RunState;
+use crate::protocol::stored::StoredHeight;
 
 impl Deciding {
     /// The blobs of the lowest open height, once it is decided and all that it needs is here.
@@ -128,10 +133,12 @@ impl Deciding {
         };
         let lowest = self.lowest().expect("it is adopted");
         let (block, ledger) = lowest.agreement.decided(&lowest.ledger).expect("it is adopted");
-        let outcome = (rules.method.read_verdict(&rules.manifest, &lowest.settings, ledger, verdict))
-            .filter(|outcome| outcome.is_plausible(&rules.manifest, state.roster().len()))
-            .ok_or_else(|| refused("is impossible"))?;
-        let conclusion = Conclusion { outcome, update: verdict.into(), decision: None, exclusions: Vec::new() };
+        let outcome =
+            (rules.method.read_verdict(&rules.manifest, &lowest.settings, ledger, verdict))
+                .filter(|outcome| outcome.is_plausible(&rules.manifest, state.roster().len()))
+                .ok_or_else(|| refused("is impossible"))?;
+        let conclusion =
+            Conclusion { outcome, update: verdict.into(), decision: None, exclusions: Vec::new() };
         let next = state.without(&block.equivocators).next(rules, block, &conclusion);
         verify(rules, &next, following)
             .map_err(|problem| refused(&format!("is not certified by the next one: {problem}")))?;

@@ -2,10 +2,6 @@
 
 use std::sync::Arc;
 
-use super::super::Offence;
-use super::super::Stats;
-use super::super::run::Run;
-use super::super::run_state::RunState;
 use super::heights::HeightState;
 use crate::base::id::{Height, Origin};
 use crate::base::time::Time;
@@ -15,6 +11,9 @@ use crate::consensus::ledger::{
 };
 use crate::consensus::simplex::{Ballot, Heard, Question};
 use crate::protocol::message::Ballots;
+use crate::protocol::output::{Offence, Stats};
+use crate::protocol::run::Run;
+use crate::protocol::run_state::state::RunState;
 
 /// A neighbor's statement about an origin's segment.
 pub(in crate::protocol) enum Statement {

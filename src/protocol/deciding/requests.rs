@@ -1,11 +1,11 @@
 //! What this node asks of the voters: to join, to give up its vote, or to revoke tickets and members.
 
-use super::super::run::Run;
 use super::chain::Chain;
 use super::heights::Heights;
 use crate::base::id::{Height, NodeId};
 use crate::consensus::block::{Control, ControlKey};
 use crate::consensus::ticket::Revocation;
+use crate::protocol::run::Run;
 
 /// What this node itself has asked for.
 #[derive(Debug, Default)]

@@ -7,11 +7,6 @@
 
 use std::collections::BTreeMap;
 
-use serde::{Deserialize, Serialize};
-
-use super::super::run::Run;
-use super::super::run_state::RunState;
-use super::super::{Offence, Output, Rules};
 use super::chain::Chain;
 use super::heights::HeightState;
 use crate::base::id::{Height, NodeId};
@@ -19,21 +14,11 @@ use crate::base::time::Time;
 use crate::consensus::block::{ChainDigest, MODEL_EVERY, ModelDigest};
 use crate::consensus::header::{Header, KnownVoters, named};
 use crate::consensus::simplex::Decision;
-
-/// Where the model of a node that is far behind comes from.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "kebab-case")]
-pub enum CatchUp {
-    /// The way that takes less time by estimate.
-    #[default]
-    Auto,
-    /// The whole history is fetched, checked and replayed.
-    History,
-    /// The newest model that voters name, if there is one.
-    Checkpoint,
-}
-
-crate::base::named!(CatchUp, "way to catch up");
+use crate::protocol::config::CatchUp;
+use crate::protocol::output::{Offence, Output};
+use crate::protocol::rules::Rules;
+use crate::protocol::run::Run;
+use crate::protocol::run_state::state::RunState;
 
 /// Approximate maximum length of the headers in one answer, in bytes.
 const HEADERS_BYTES: usize = 1 << 20;

@@ -1,10 +1,26 @@
-use super::*;
+use std::sync::Arc;
+
+use super::Deciding;
+use super::{Situation, agreement};
+use crate::base::id::{Height, Origin};
 use crate::base::keys::Keys;
+use crate::base::time::Time;
 use crate::consensus::blob::Blob;
+use crate::consensus::block::Proposal;
+use crate::consensus::ledger::Ledger;
 use crate::consensus::ledger::{Segment, Tag};
+use crate::consensus::simplex::Decision;
 use crate::consensus::simplex::{Question, View, VoteKind};
+use crate::protocol::config::Config;
+use crate::protocol::limits::{KEPT_HEIGHTS, SPARE_HEIGHTS};
 use crate::protocol::message::Ballots;
-use crate::protocol::{Commitment, Config, Entry, KEPT_HEIGHTS, Protocol, SPARE_HEIGHTS, training};
+use crate::protocol::node::Protocol;
+use crate::protocol::output::Entry;
+use crate::protocol::output::Output;
+use crate::protocol::run::Run;
+use crate::protocol::training;
+use crate::protocol::training::Commitment;
+use crate::run::manifest::Founders;
 use crate::run::manifest::Manifest;
 use crate::sparse::settings::Sparse;
 

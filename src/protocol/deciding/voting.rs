@@ -2,9 +2,6 @@
 
 use std::sync::Arc;
 
-use super::super::run::Run;
-use super::super::run_state::RunState;
-use super::super::{Entry, Output};
 use super::blobs::BlobStore;
 use super::chain::Chain;
 use super::heights::HeightState;
@@ -12,6 +9,9 @@ use crate::base::id::{Height, Origin};
 use crate::base::time::Time;
 use crate::consensus::block::{ModelDigest, Proposal, ProposalDigest};
 use crate::consensus::simplex::{Decision, Duty, Question, View, VoteKind};
+use crate::protocol::output::{Entry, Output};
+use crate::protocol::run::Run;
+use crate::protocol::run_state::state::RunState;
 
 /// The time for a view doubles up to this number of times. Then a view may take most of a day.
 const VIEW_GROWTH_MAX: u32 = 16;

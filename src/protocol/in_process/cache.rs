@@ -11,8 +11,8 @@ use std::sync::{Arc, Mutex, MutexGuard};
 use crate::base::id::Origin;
 use crate::consensus::block::{CertifiedSegment, ProposalDigest};
 use crate::consensus::ledger::VerifiedSegments;
-use crate::protocol::agreed::Successor;
-use crate::protocol::run_state::RunState;
+use crate::protocol::run_state::state::RunState;
+use crate::protocol::run_state::step::NextState;
 use crate::spsa::update::RoundUpdate;
 use crate::subspace::round::SlotOrder;
 
@@ -49,7 +49,7 @@ pub(in crate::protocol) struct Results {
     /// Updates of certified rounds.
     updates: BTreeMap<u64, Keyed<Key, Arc<RoundUpdate>>>,
     /// The states after certified heights.
-    states: BTreeMap<u64, Keyed<Key, Successor>>,
+    states: BTreeMap<u64, Keyed<Key, NextState>>,
     exports: BTreeMap<u64, Keyed<ProposalDigest, Arc<Vec<CertifiedSegment>>>>,
 }
 
@@ -99,11 +99,11 @@ impl Results {
         }
     }
 
-    pub(in crate::protocol) fn next_state(&self, height: u64, key: &Key) -> Option<Successor> {
+    pub(in crate::protocol) fn next_state(&self, height: u64, key: &Key) -> Option<NextState> {
         find(self.states.get(&height)?, key)
     }
 
-    pub(in crate::protocol) fn remember_state(&mut self, height: u64, key: Key, next: Successor) {
+    pub(in crate::protocol) fn remember_state(&mut self, height: u64, key: Key, next: NextState) {
         bounded(self.states.entry(height).or_default(), (key, next));
         if self.states.len() > HEIGHTS_MAX {
             self.states.pop_first();

@@ -6,13 +6,13 @@
 //! votes at once, and begin no extra exchange for the news of others. The Poisson clocks go on, and
 //! bring whatever was lost or withheld.
 
-use super::super::Output;
-use super::super::deciding::Deciding;
-use super::super::run::Run;
-use super::Neighbors;
+use super::state::Neighbors;
 use crate::base::id::{NodeId, Origin};
 use crate::base::time::Time;
+use crate::protocol::deciding::Deciding;
 use crate::protocol::message::Frame;
+use crate::protocol::output::Output;
+use crate::protocol::run::Run;
 
 impl Neighbors {
     /// Tells the neighbors at each height if this node has a link to every member, and at once if

@@ -1,36 +1,17 @@
 //! How often an edge exchanges.
 
-use super::super::run::Run;
-use super::super::{EDGE_RATE_MAX, EDGE_RATE_MIN, EdgeRate};
-use super::Neighbors;
+use super::state::Neighbors;
+use super::tempo::Tempo;
 use crate::base::id::NodeId;
+use crate::protocol::config::{EDGE_RATE_MAX, EDGE_RATE_MIN, EdgeRate};
+use crate::protocol::run::Run;
 use crate::spsa::size::LinkTimes;
 
 /// Exchanges per second while a run gathers founders or ends. Then latency matters more than bytes.
 const EDGE_RATE_WAITING: f64 = 20.0;
 
-/// After news in a decision, the next exchange begins within the usual time divided by this number.
-pub(super) const HURRY: u64 = 4;
-
-/// After records that end a round of local steps, the next exchange begins within the usual time divided by this number.
-/// Rounds are long then, and so is the usual time.
-pub(super) const HURRY_RECORDS: u64 = 1024;
-
-/// A neighbor that hears every member directly needs exchanges only for what was lost. So they are
-/// this many times as rare.
-pub(super) const DIRECT_SLOWDOWN: f64 = 2.0;
-
 /// Number of frames sent without news after which the rate of an edge is halved.
 const QUIET: u32 = 64;
-
-/// How fast the run goes on at this node.
-#[derive(Clone, Copy, Debug)]
-pub(in crate::protocol) struct Tempo {
-    /// The usual time of a round, in seconds.
-    pub(in crate::protocol) round_s: f64,
-    /// Whether this node measures nothing, because the run begins or ends.
-    pub(in crate::protocol) is_waiting: bool,
-}
 
 impl Neighbors {
     /// Exchanges per second on the edge to a neighbor, both ends together.

@@ -1,13 +1,14 @@
 //! Asking neighbors that are ahead for what this node lacks.
 
-use super::super::deciding::{CatchUp, Deciding, Followed};
-use super::super::run::Run;
-use super::super::{Event, Output};
-use super::Neighbors;
+use super::state::Neighbors;
 use crate::base::id::NodeId;
 use crate::base::time::Time;
 use crate::consensus::block::MODEL_EVERY;
+use crate::protocol::config::CatchUp;
+use crate::protocol::deciding::{Deciding, Followed};
 use crate::protocol::message::Request;
+use crate::protocol::output::{Event, Output};
+use crate::protocol::run::Run;
 
 impl Neighbors {
     /// Asks a neighbor that is ahead for certified history, or for the headers that lead to the newest model.

@@ -2,13 +2,13 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::super::OPEN_HEIGHTS;
 use super::announcing::Announcing;
 use crate::base::clock::PoissonClock;
 use crate::base::id::{NodeId, Origin};
 use crate::base::time::Time;
 use crate::consensus::block::ControlKey;
 use crate::consensus::tally::VoteRequest;
+use crate::protocol::limits::OPEN_HEIGHTS;
 
 /// How long an exchange or a request may stay unanswered.
 const ANSWER_WAIT: Time = Time::from_millis(10_000);

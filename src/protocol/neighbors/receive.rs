@@ -1,13 +1,13 @@
 //! What a neighbor's frame says about the neighbor: what it holds, knows and wants.
 
-use super::super::deciding::{Deciding, HeardBallot};
-use super::super::{Event, Output};
-use super::Neighbors;
 use super::link::lens_of;
+use super::state::Neighbors;
 use crate::base::id::{Height, NodeId, Origin};
 use crate::base::time::Time;
 use crate::consensus::block::ControlKey;
+use crate::protocol::deciding::{Deciding, HeardBallot};
 use crate::protocol::message::{Exchange, Request, Stage};
+use crate::protocol::output::{Event, Output};
 
 /// Maximum number of strangers' requests that a neighbor can pass on in a height, besides its own.
 const STRANGERS_PASSED: usize = 2;

@@ -21,32 +21,17 @@
 //! copy ([`LogSource`]), the node waits for all members that have worked lately or have a claim to a vote. Only its user can know that the log is the newest one
 //! ([`Config::is_alone`](super::super::Config::is_alone)).
 
-use std::collections::BTreeSet;
-
-use super::super::LogSource;
-use super::super::deciding::Deciding;
-use super::super::run::Run;
 use super::link::Link;
-use super::{Neighbors, own_origin};
+use super::state::{Neighbors, Recall, own_origin};
 use crate::base::id::{Height, NodeId, Origin};
 use crate::base::time::Time;
+use crate::protocol::config::LogSource;
+use crate::protocol::deciding::Deciding;
+use crate::protocol::run::Run;
 
 /// How long this node waits for neighbors that do not answer, or do not send what they claim to hold. It is longer than
 /// a request may stay unanswered.
 const WAIT: Time = Time::from_millis(15_000);
-
-/// The state of a node that waits for its neighbors after a restart.
-#[derive(Clone, Debug, Default)]
-pub(super) struct Recall {
-    /// When the time limit began. It begins when a neighbor has answered, and again whenever certified history comes.
-    since: Option<Time>,
-    /// When a neighbor answered first.
-    answered_at: Option<Time>,
-    /// Whether neighbors have had time to notice another node with this key.
-    is_cleared: bool,
-    /// Members that have answered, and had no more heights than this node.
-    level: BTreeSet<NodeId>,
-}
 
 impl Neighbors {
     /// Notes that this node may have signed something that its log does not hold.

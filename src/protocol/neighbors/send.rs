@@ -2,11 +2,8 @@
 
 use std::sync::Arc;
 
-use super::super::deciding::{Deciding, UNSIGNED};
-use super::super::run::Run;
-use super::super::{OPEN_HEIGHTS, Output, Passed};
 use super::link::{Link, lens_of};
-use super::{Neighbors, own_origin};
+use super::state::{Asking, Neighbors, own_origin};
 use crate::base::codec::encoded_len;
 use crate::base::id::{Height, NodeId, Origin};
 use crate::base::time::Time;
@@ -14,7 +11,12 @@ use crate::consensus::block::Proposal;
 use crate::consensus::ledger::{Evidence, SegmentRef};
 use crate::consensus::simplex::{Broadcast, Decision};
 use crate::consensus::tally::{Teller, VoteRequest};
+use crate::protocol::deciding::{Deciding, UNSIGNED};
+use crate::protocol::in_process::Passed;
+use crate::protocol::limits::OPEN_HEIGHTS;
 use crate::protocol::message::{Ballots, Exchange, Frame, Have, Stage, Sums};
+use crate::protocol::output::Output;
+use crate::protocol::run::Run;
 
 /// Approximate maximum number of segment bytes in one frame. The rest waits for the next exchange.
 const SEGMENT_BUDGET: usize = 1 << 18;
@@ -25,16 +27,6 @@ const BALLOTS_MAX: usize = 2048;
 /// With more neighbors, exchanges overlap so often that most records would arrive several times. Then a neighbor that is
 /// asking another node gets only this node's own records.
 const FEW_NEIGHBORS: usize = 10;
-
-/// What this node asks its neighbors for.
-#[derive(Default)]
-pub(super) struct Asking {
-    /// The neighbor that was asked, and how long the others are not asked.
-    pub(super) asked: Option<(NodeId, Time)>,
-    /// The height whose ballots are counted.
-    height: u64,
-    teller: Teller,
-}
 
 /// Heights of which a neighbor may still need something. Heights that are open only here are left out. The neighbor
 /// would ignore their records, and this node would believe that the neighbor holds them.

@@ -11,16 +11,16 @@ use bincode::error::{DecodeError, EncodeError};
 use bincode::{Decode, Encode};
 
 use super::habit::Habit;
+use crate::aggregation::Reputation;
 use crate::base::codec;
-use crate::protocol::agreed::{HeightOutcome, MethodOutcome};
+use crate::base::id::Origin;
+use crate::protocol::agreed::height::{HeightOutcome, MethodOutcome};
+use crate::protocol::agreed::projected::{DefenseOutcome, EstimatorOutcome, ProjectedOutcome};
+use crate::run::manifest::{Manifest, PROTOCOL_VERSION};
 use crate::sparse::fragment::Fragment;
 use crate::sparse::outcome::SparseOutcome;
 use crate::sparse::plan::Plan;
 use crate::sparse::progress::Stage;
-use crate::aggregation::Reputation;
-use crate::base::id::Origin;
-use crate::protocol::agreed::projected::{DefenseOutcome, EstimatorOutcome, ProjectedOutcome};
-use crate::run::manifest::{Manifest, PROTOCOL_VERSION};
 use crate::spsa::committee::Committee;
 use crate::spsa::monna::Momenta;
 use crate::spsa::outcome::SpsaOutcome;
@@ -219,8 +219,20 @@ impl From<ProjectedOutcome> for Flat {
         let BlackBoxOutcome { calls, search } = estimator.black_box().cloned().unwrap_or_default();
         let SpsaOutcome { size_next, committee } = estimator.spsa().cloned().unwrap_or_default();
         Flat {
-            quotas, exponent_next, lengths, pace, audits, watch, reputation, calls, search,
-            size_next, rejected, weights, momenta, committee,
+            quotas,
+            exponent_next,
+            lengths,
+            pace,
+            audits,
+            watch,
+            reputation,
+            calls,
+            search,
+            size_next,
+            rejected,
+            weights,
+            momenta,
+            committee,
         }
     }
 }
@@ -228,8 +240,20 @@ impl From<ProjectedOutcome> for Flat {
 impl From<Flat> for ProjectedOutcome {
     fn from(flat: Flat) -> ProjectedOutcome {
         let Flat {
-            quotas, exponent_next, lengths, pace, audits, watch, reputation, calls, search,
-            size_next, rejected, weights, momenta, committee,
+            quotas,
+            exponent_next,
+            lengths,
+            pace,
+            audits,
+            watch,
+            reputation,
+            calls,
+            search,
+            size_next,
+            rejected,
+            weights,
+            momenta,
+            committee,
         } = flat;
         let estimator = if size_next.is_some() || committee.is_some() {
             EstimatorOutcome::Spsa(SpsaOutcome { size_next, committee })
@@ -289,7 +313,8 @@ impl Encode for Released<&HeightOutcome> {
         if !outcome.credits.is_empty() {
             (CREDITS, &outcome.credits).encode(encoder)?;
         }
-        if let Some(own) = sparse.filter(|own| outcome.habits.is_empty() && !own.members.is_empty()) {
+        if let Some(own) = sparse.filter(|own| outcome.habits.is_empty() && !own.members.is_empty())
+        {
             (MEMBERS, &own.members).encode(encoder)?;
         }
         if first.calls > 0 {
@@ -310,14 +335,14 @@ impl Encode for Released<&HeightOutcome> {
         if first.committee.is_some() {
             (COMMITTEE, &first.committee).encode(encoder)?;
         }
-        (first.lengths.squares, &first.audits, &outcome.distrusted, &first.reputation).encode(encoder)
+        (first.lengths.squares, &first.audits, &outcome.distrusted, &first.reputation)
+            .encode(encoder)
     }
 }
 
 impl<Context> Decode<Context> for Released<HeightOutcome> {
     fn decode<D: Decoder<Context = Context>>(decoder: &mut D) -> Result<Self, DecodeError> {
-        let (mut first, mut stopping, mut guard, mut sparse) =
-            (Flat::default(), None, None, None);
+        let (mut first, mut stopping, mut guard, mut sparse) = (Flat::default(), None, None, None);
         let (height, learning_rate_next, distrusted);
         let mut next: f64;
         (height, first.quotas, first.exponent_next, learning_rate_next, next) =
@@ -412,8 +437,7 @@ mod tests {
 
     fn outcome(lengths: Lengths, pace: Pace) -> HeightOutcome {
         let quotas = vec![5, 0];
-        let own =
-            Flat { quotas, exponent_next: -2, lengths, pace, ..Default::default() };
+        let own = Flat { quotas, exponent_next: -2, lengths, pace, ..Default::default() };
         HeightOutcome {
             height: 3,
             present: vec![true, false],
@@ -435,7 +459,10 @@ mod tests {
         let expected =
             [&[3, 2, 5, 0, 3][..], &0.5f64.to_le_bytes(), &2.5f64.to_le_bytes(), &[0, 1, 1, 0]];
         assert_eq!(codec::encode(&Released(&old)), expected.concat());
-        assert_eq!(codec::decode::<Released<HeightOutcome>, 256>(&codec::encode(&Released(&old))), Ok(Released(old)));
+        assert_eq!(
+            codec::decode::<Released<HeightOutcome>, 256>(&codec::encode(&Released(&old))),
+            Ok(Released(old))
+        );
     }
 
     #[test]
@@ -451,10 +478,12 @@ mod tests {
         let guarded =
             HeightOutcome { guard: Some(Guard::default().next(3, 0.5, 1.0, 1.0)), ..new.clone() };
         let credits = vec![crate::run::credit::Credit { steps: 7, left_out: 1 }];
-        let method =
-            MethodOutcome::Projected(Flat { calls: 9, ..Flat::default() }.into());
+        let method = MethodOutcome::Projected(Flat { calls: 9, ..Flat::default() }.into());
         for new in [HeightOutcome { credits, method, ..new.clone() }, new, guarded] {
-            assert_eq!(codec::decode::<Released<HeightOutcome>, 512>(&codec::encode(&Released(&new))), Ok(Released(new)));
+            assert_eq!(
+                codec::decode::<Released<HeightOutcome>, 512>(&codec::encode(&Released(&new))),
+                Ok(Released(new))
+            );
         }
     }
 }

@@ -10,8 +10,8 @@ use bincode::error::DecodeError;
 use super::outcome::Released;
 use crate::base::codec;
 use crate::consensus::block::CertifiedBlock;
-use crate::protocol::agreed::HeightOutcome;
-use crate::protocol::run_state::RunState;
+use crate::protocol::agreed::height::HeightOutcome;
+use crate::protocol::run_state::state::RunState;
 
 /// Decodes the rest of a snapshot whose first number, that of its `certified` heights, is read.
 pub(in crate::protocol) fn decode<D: Decoder>(

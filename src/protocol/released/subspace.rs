@@ -2,21 +2,25 @@
 
 use std::ops::Range;
 
+use crate::aggregation::{Aggregator, Choice, Momenta, Rule, nearest};
 use crate::base::id::Origin;
+use crate::protocol::agreed::height::HeightSettings;
 use crate::protocol::run::Run;
-use crate::protocol::training::projected::estimator::interface::{Estimator, Plan, Planning, Survey, Updater};
+use crate::protocol::training::projected::estimator::interface::{
+    Estimator, Plan, Planning, Survey, Updater,
+};
 use crate::protocol::training::projected::estimator::pacer::Pacer;
-use crate::protocol::training::projected::estimator::subspace::paths::{Paths, SubspaceUpdater, path_factors};
+use crate::protocol::training::projected::estimator::subspace::paths::{
+    Paths, SubspaceUpdater, path_factors,
+};
 use crate::protocol::training::projected::estimator::subspace::slots::Stepping;
 use crate::protocol::training::projected::estimator::subspace::{Subspace, agreed_pace, plan_with};
 use crate::protocol::training::projected::height::DecidedHeight;
 use crate::protocol::training::projected::records::HeldRound;
-use crate::subspace::outer_momentum::OuterMomentum;
-use crate::subspace::round::OuterStep;
-use crate::aggregation::{Aggregator, Choice, Momenta, Rule, nearest};
-use crate::protocol::agreed::HeightSettings;
 use crate::run::manifest::Manifest;
 use crate::spsa::lb8;
+use crate::subspace::outer_momentum::OuterMomentum;
+use crate::subspace::round::OuterStep;
 
 /// A record stands for at most the inverse of this number of slots.
 const FILLED_MIN: f64 = 0.25;

@@ -3,7 +3,7 @@
 //! Founders are on duty from the start, and others from their first steps. A member that pauses or sleeps stays so, until its time
 //! lapses as a vote does. One that withdraws, or says that it only follows, goes off duty at once, unless it has finished.
 
-use super::RunState;
+use super::state::RunState;
 use crate::aggregation::quorum::Duty;
 use crate::base::id::{Height, Origin};
 use crate::run::attendance::{Attendance, MemberAttendance};

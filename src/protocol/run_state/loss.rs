@@ -1,7 +1,7 @@
 //! What follows from the losses and times that members report: rollbacks, and the end of the run.
 
-use super::RunState;
-use crate::protocol::agreed::{LEARNING_RATE_MAX, LEARNING_RATE_MIN};
+use super::state::RunState;
+use crate::protocol::agreed::height::{LEARNING_RATE_MAX, LEARNING_RATE_MIN};
 use crate::run::guard::{Guard, Rollback};
 use crate::run::manifest::Manifest;
 use crate::run::stopping::{Report, Stopping};

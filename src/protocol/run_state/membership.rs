@@ -1,7 +1,6 @@
 //! Who may join, and who decides. A *stranger* is a node that joins without an invitation.
 
-use super::super::rules::Rules;
-use super::RunState;
+use super::state::RunState;
 use crate::base::id::{Height, NodeId, Origin};
 use crate::base::sample::KeyedRng;
 use crate::consensus::block::{
@@ -10,6 +9,7 @@ use crate::consensus::block::{
 use crate::consensus::roster::ROSTER_LEN_MAX;
 use crate::consensus::ticket::{Invitation, Revocation};
 use crate::consensus::voters::{News, Voters, quorum};
+use crate::protocol::rules::Rules;
 
 /// Each height admits one stranger, and one more per this number of working members. Invented members would leave their
 /// slots empty, so there is a limit.

@@ -1,6 +1,6 @@
 //! What a run hands on to a [successor](crate::run::successor), and how that takes it up.
 
-use super::RunState;
+use super::state::RunState;
 use crate::run::guard::Guard;
 use crate::run::manifest::Manifest;
 use crate::run::successor::{Earlier, Past};
@@ -16,7 +16,8 @@ impl RunState {
         };
         let height = self.certified.min(self.heights(manifest) - 1);
         let learning_rate = self.learning_rate(manifest, height);
-        let size = self.before_last(height).and_then(|before| before.estimator()?.spsa()?.size_next);
+        let size =
+            self.before_last(height).and_then(|before| before.estimator()?.spsa()?.size_next);
         let plan = RoundPlan::new(manifest, self.active(manifest).len().max(1), size);
         let walk = manifest.costly().and(plan).map(|plan| {
             let directions = plan.table.directions();

@@ -2,10 +2,10 @@
 //!
 //! They follow from the height before last and all heights before it. By then, these are certified at every node.
 
-use super::super::rules::Rules;
-use super::RunState;
+use super::state::RunState;
 use crate::base::id::{Height, Origin};
-use crate::protocol::agreed::{HeightOutcome, HeightSettings};
+use crate::protocol::agreed::height::{HeightOutcome, HeightSettings};
+use crate::protocol::rules::Rules;
 use crate::run::manifest::Manifest;
 
 impl RunState {

@@ -12,18 +12,16 @@ use bincode::enc::Encoder;
 use bincode::error::EncodeError;
 use bincode::{Decode, Encode};
 
-use super::super::rules::Rules;
-use super::RunState;
-use crate::protocol::decided::decision::Decision;
-use crate::protocol::released;
+use super::state::RunState;
 use crate::base::codec::{self, DecodeError};
 use crate::base::digest::ChainDigest;
 use crate::base::id::{Height, NodeId};
 use crate::consensus::block::CertifiedBlock;
 use crate::consensus::genesis::Founding;
-
-/// The longest snapshot, in bytes. There is room for a window of the longest heights.
-pub const SNAPSHOT_LEN_MAX: usize = 256 << 20;
+use crate::protocol::decided::decision::Decision;
+use crate::protocol::limits::SNAPSHOT_LEN_MAX;
+use crate::protocol::released::snapshot as released;
+use crate::protocol::rules::Rules;
 
 /// What later heights follow from, after some certified heights.
 #[derive(Clone, Debug, PartialEq)]
@@ -49,7 +47,7 @@ impl<Context> Decode<Context> for Snapshot {
     ) -> Result<Snapshot, bincode::error::DecodeError> {
         let (heights, state) = match u64::decode(decoder)? {
             MARK => Decode::decode(decoder)?,
-            certified => released::snapshot::decode(certified, decoder)?,
+            certified => released::decode(certified, decoder)?,
         };
         Ok(Snapshot { state, heights })
     }
@@ -153,7 +151,7 @@ impl Snapshot {
 
     /// Its bytes in the layout of protocols 15 to 25, as the voters of such a run have signed them.
     pub fn released_bytes(&self) -> Vec<u8> {
-        released::snapshot::encode(&self.state, &self.heights)
+        released::encode(&self.state, &self.heights)
     }
 
     /// The signed list of the founders. `None` if the manifest names them.

@@ -3,16 +3,17 @@
 use std::path::{Path, PathBuf};
 use std::time::Instant;
 
-use anyhow::{Result, anyhow, bail};
-use rumormill::base::id::RunId;
+use anyhow::{Context, Result, anyhow, bail, ensure};
 use rumormill::protocol::Entry;
+use rumormill::protocol::decided::{self, Unreadable};
 use serde_json::json;
 
 use crate::cli::which_run::existing_directory;
 use crate::member::replay::Replayed;
 use crate::storage::checkpoint::{self, Checkpoint, path_in};
 use crate::storage::file::newest;
-use crate::storage::log;
+use crate::storage::log::{self, LOG_NAME, Logged};
+use crate::storage::resume::begins_at;
 use crate::terminal::report;
 
 /// Replay a ledger from the base model. Checks every signature, every height, the digest chain and the checkpoint, and
@@ -33,7 +34,9 @@ pub(crate) fn run(args: &VerifyArgs) -> Result<u8> {
     let directory = &newest(&existing_directory(args.data_dir.as_deref())?);
     let replayed = Replayed::read(directory, true)?;
     let Replayed { file, prepared, id, state, entries, unfinished, protocol } = &replayed;
-    check_own(directory, file.run.run_id())?;
+    let (log, _) = log::read(directory, id.run)?;
+    check_own(&log)?;
+    check_decisions(directory, &log, &replayed)?;
     let kept = path_in(directory);
     let mut checkpoint_height = None;
     if kept.exists() {
@@ -124,11 +127,37 @@ pub(crate) fn run(args: &VerifyArgs) -> Result<u8> {
     report(args.json, &object, &text)
 }
 
+/// Checks that the log's decisions alone lead to the model, as a later release will read it.
+fn check_decisions(directory: &Path, log: &[Logged], replayed: &Replayed) -> Result<()> {
+    let Replayed { file, prepared, id, state, .. } = replayed;
+    let mut model = prepared.task.base.clone();
+    if let Some(first) = begins_at(log) {
+        let path = checkpoint::base_path(directory, first);
+        if !path.exists() {
+            return Ok(());
+        }
+        model = checkpoint::read(&path, id.run, &model)?.state;
+    }
+    // A node may have certified further heights since the replay.
+    let entries = log.iter().map(|logged| &logged.entry);
+    let entries = entries.take_while(|entry| entry.block().is_none_or(|it| it.height < id.height));
+    match decided::replay(entries, &file.run.basis(), &mut model) {
+        Err(Unreadable::Undecided(_)) => return Ok(()),
+        result => result.context(LOG_NAME)?,
+    }
+    ensure!(
+        model == *state,
+        "{LOG_NAME}: its decisions lead to a state with hash {}, but its records to {}",
+        hex::encode(model.hash()),
+        hex::encode(state.hash())
+    );
+    Ok(())
+}
+
 /// Checks that the node never signed two contradicting segments of one height.
-fn check_own(directory: &Path, run: RunId) -> Result<()> {
-    let (log, _) = log::read(directory, run)?;
+fn check_own(log: &[Logged]) -> Result<()> {
     let mut last = std::collections::BTreeMap::new();
-    for logged in &log {
+    for logged in log {
         let Entry::Own { height, segment } = &logged.entry else { continue };
         if let Some((offset, before)) = last.insert(*height, (logged.offset, segment))
             && segment.contradicts(before)

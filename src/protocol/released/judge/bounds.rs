@@ -4,11 +4,11 @@
 //! protected from accidents: far more leeway is left to members with other data.
 
 use super::monna::{self, Sender, Usual};
-use super::nth_largest;
 use crate::aggregation::quorum::MEDIAN_MIN;
 use crate::sparse::finding::Finding;
 use crate::sparse::fit::Fit;
 use crate::sparse::gram::Products;
+use crate::sparse::judge::nth_largest;
 use crate::sparse::update::{WHOLE_SHARE, Weight};
 
 /// A record of a round, and what is known of its member.

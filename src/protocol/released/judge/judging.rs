@@ -2,7 +2,6 @@
 
 use super::bounds::{self, Entry, Weighing};
 use super::monna::Sender;
-use super::nth_largest;
 use crate::aggregation::quorum::{Duty, References};
 use crate::base::id::Origin;
 use crate::protocol::released::habit::{Cosines, Direction, Habit, SliceHabit};
@@ -13,6 +12,7 @@ use crate::sparse::finding::Finding;
 use crate::sparse::fit::Fit;
 use crate::sparse::fragment::Fragment;
 use crate::sparse::gram::Products;
+use crate::sparse::judge::nth_largest;
 use crate::sparse::judge::{COMPARED_MIN, has_output_bias};
 use crate::sparse::outcome::SparseOutcome;
 use crate::sparse::plan::Plan;

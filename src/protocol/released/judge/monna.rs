@@ -6,8 +6,8 @@
 //! the others are clipped to the median norm. All of this is in the decided block, so every node finds the same, without audits or
 //! common data.
 
-use super::nth_largest;
 use crate::sparse::fit::Fit;
+use crate::sparse::judge::nth_largest;
 use crate::sparse::update::{WHOLE_SHARE, Weight};
 
 /// A member with a record in this round.

@@ -14,7 +14,7 @@ use crate::protocol::decided::timeline::{Coefficients, TakenBack, Timeline, diff
 use crate::protocol::deciding::Deciding;
 use crate::protocol::output::{Event, Output};
 use crate::protocol::rules::Rules;
-use crate::protocol::run_state::RunState;
+use crate::protocol::run_state::state::RunState;
 use crate::run::manifest::Manifest;
 use crate::spsa::update::{PageChange, RoundUpdate};
 use crate::subspace::learning_rate::Lengths;
@@ -154,7 +154,12 @@ impl Applied {
     }
 
     /// At the end of a run, takes back the rounds after the best model.
-    pub(crate) fn return_to_best(&mut self, rules: &Rules, state: &RunState, out: &mut Vec<Output>) {
+    pub(crate) fn return_to_best(
+        &mut self,
+        rules: &Rules,
+        state: &RunState,
+        out: &mut Vec<Output>,
+    ) {
         let Some(best) = state.best_round(&rules.manifest) else { return };
         // A model that is still awaited is that of the end.
         if self.awaited.is_none() {
@@ -172,7 +177,8 @@ impl Applied {
     pub(crate) fn meet_model(&mut self, deciding: &Deciding) -> Option<u64> {
         // The height is only passed, and not reached, if the log begins after it.
         let awaited = self.awaited.take_if(|awaited| awaited.heights.0 <= deciding.certified())?;
-        self.awaited_fits = Some(deciding.chain.digest_after(awaited.heights) == Some(awaited.chain));
+        self.awaited_fits =
+            Some(deciding.chain.digest_after(awaited.heights) == Some(awaited.chain));
         Some(awaited.rounds)
     }
 
@@ -200,7 +206,12 @@ pub(in crate::protocol) fn lengths_after(state: &RunState, heights: u64) -> Leng
 }
 
 /// Adds the length of a round's update. `step` is the learning rate of this round.
-pub(in crate::protocol) fn with_update(sum: Lengths, manifest: &Manifest, step: f64, update: &RoundUpdate) -> Lengths {
+pub(in crate::protocol) fn with_update(
+    sum: Lengths,
+    manifest: &Manifest,
+    step: f64,
+    update: &RoundUpdate,
+) -> Lengths {
     let scheduled = if manifest.has_local_steps() { step } else { 0.0 };
     sum.with(update.length(manifest.basis().pages).1, scheduled)
 }

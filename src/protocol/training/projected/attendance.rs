@@ -11,7 +11,10 @@ use crate::sparse::finding::Finding;
 use crate::spsa::update::RoundUpdate;
 
 /// The attendance after a height. `finding` says why a member has had no weight in it.
-pub(in crate::protocol) fn attendance(height: &DecidedHeight<'_>, finding: impl Fn(Origin) -> Finding) -> Attendance {
+pub(in crate::protocol) fn attendance(
+    height: &DecidedHeight<'_>,
+    finding: impl Fn(Origin) -> Finding,
+) -> Attendance {
     let DecidedHeight { manifest, records, updates, .. } = *height;
     let rounds = || 0..manifest.rounds_per_height as usize;
     let has_measured = |origin| rounds().any(|within| records.has_values(within, origin));
@@ -55,7 +58,10 @@ pub(in crate::protocol) fn attendance(height: &DecidedHeight<'_>, finding: impl 
 }
 
 /// The members' credits after a height.
-pub(in crate::protocol) fn credits(height: &DecidedHeight<'_>, estimator: &dyn Estimator) -> Vec<Credit> {
+pub(in crate::protocol) fn credits(
+    height: &DecidedHeight<'_>,
+    estimator: &dyn Estimator,
+) -> Vec<Credit> {
     let DecidedHeight { manifest, records, updates, .. } = *height;
     let mut credits = records.state.credits(manifest);
     let mut counted_probes = vec![0; credits.len()];

@@ -12,13 +12,13 @@ use super::rounds::Rounds;
 use super::rules::ProjectedRules;
 use super::verdicts::{self, AUDIT_LAG, Verdicts};
 use crate::base::id::Origin;
-use crate::protocol::agreed::projected::ProjectedOutcome;
-use crate::protocol::agreed::{
+use crate::protocol::agreed::height::{
     Conclusion, HeightOutcome, LEARNING_RATE_MAX, LEARNING_RATE_MIN, MethodOutcome,
 };
+use crate::protocol::agreed::projected::ProjectedOutcome;
 use crate::protocol::decided::decision::{Decision, Sequel, Update};
 use crate::protocol::decided::timeline::TakenBack;
-use crate::protocol::run_state::Watched;
+use crate::protocol::run_state::loss::Watched;
 use crate::run::attendance::Attendance;
 use crate::run::guard::{Guard, Rollback};
 use crate::run::stopping::{Report, Stopping};
@@ -28,7 +28,11 @@ use crate::subspace::audit::Sample;
 use crate::subspace::learning_rate::{self, Lengths};
 
 /// What follows from the height that was decided just now, whose `rounds` are final.
-pub(in crate::protocol) fn conclude(rules: ProjectedRules, held: Held<'_>, rounds: &Rounds) -> Conclusion {
+pub(in crate::protocol) fn conclude(
+    rules: ProjectedRules,
+    held: Held<'_>,
+    rounds: &Rounds,
+) -> Conclusion {
     let Held { run, deciding, .. } = held;
     let manifest = &run.rules.manifest;
     let records = Records::of(deciding, deciding.certified(), None).expect("it is decided");
@@ -134,7 +138,8 @@ fn watch_loss(
     if judgment.may_overshoot {
         report.loss = f32::NAN;
     }
-    let limit = estimated.heights_left.map_or(u64::MAX, |left| left.saturating_add(settings.height + 1));
+    let limit =
+        estimated.heights_left.map_or(u64::MAX, |left| left.saturating_add(settings.height + 1));
     let heights_max = state.heights_max(manifest).min(limit);
     let learning_rate_min = rules.estimator.learning_rate_min(height, report.loss);
     state.watch_loss(manifest, heights_max, report, estimated.local_steps, learning_rate_min)

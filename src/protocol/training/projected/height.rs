@@ -36,7 +36,10 @@ impl<'a> DecidedHeight<'a> {
         let manifest = &run.rules.manifest;
         let height =
             DecidedHeight { run, manifest, records, updates, heard, reports: Vec::new(), layout };
-        DecidedHeight { reports: records.reports(|origin| height.counts(origin)).collect(), ..height }
+        DecidedHeight {
+            reports: records.reports(|origin| height.counts(origin)).collect(),
+            ..height
+        }
     }
 
     /// Whether a member has a say in the settings of later heights. It needs some weight for that,

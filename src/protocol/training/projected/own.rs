@@ -103,4 +103,3 @@ impl AuditPlan {
         counts.then(|| [&self.seed.0[..], &self.bytes].concat())
     }
 }
-

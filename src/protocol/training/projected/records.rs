@@ -3,13 +3,13 @@
 use super::own::{Own, OwnHeights};
 use crate::base::id::{Height, Origin};
 use crate::consensus::ledger::Ledger;
-use crate::protocol::agreed::HeightSettings;
+use crate::protocol::agreed::height::HeightSettings;
 use crate::protocol::agreed::projected::EstimatorSettings;
 use crate::protocol::decided::coefficients::round_part;
 use crate::protocol::deciding::Deciding;
 use crate::protocol::rules::Rules;
 use crate::protocol::run::Run;
-use crate::protocol::run_state::RunState;
+use crate::protocol::run_state::state::RunState;
 use crate::spsa::lb8;
 use crate::spsa::outcome::SpsaSettings;
 use crate::subspace::audit::{self, Auditor, Target};
@@ -63,8 +63,9 @@ impl<'a> Records<'a> {
     pub(crate) fn part(&self, within: usize, origin: Origin) -> &'a [u8] {
         let own = self.own.filter(|own| own.origin == origin).map(|own| (own.counts, own.bytes));
         let held = || self.ledger.segment(origin).map(|held| (&held.counts[..], &held.bytes[..]));
-        let part =
-            own.or_else(held).map_or(&[][..], |(counts, bytes)| round_part(counts, bytes, within).expect(FITS));
+        let part = own
+            .or_else(held)
+            .map_or(&[][..], |(counts, bytes)| round_part(counts, bytes, within).expect(FITS));
         let mut most = self.settings.projected().assignment_len;
         if self.has_twin(within, origin) {
             most = most.max(2);

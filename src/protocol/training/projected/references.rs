@@ -6,8 +6,8 @@
 
 use crate::aggregation::quorum::{Duty, References};
 use crate::base::id::{Height, Origin};
-use crate::protocol::agreed::HeightSettings;
-use crate::protocol::run_state::RunState;
+use crate::protocol::agreed::height::HeightSettings;
+use crate::protocol::run_state::state::RunState;
 use crate::run::manifest::Manifest;
 
 /// The members whose records or reports count.

@@ -23,7 +23,11 @@ impl ReportLayout {
     pub(crate) const ESTIMATOR: usize = 1;
 
     /// The layout in a run whose estimator and defense report these numbers of bytes.
-    pub(crate) fn new(manifest: &Manifest, estimator_len: usize, defense_len: usize) -> ReportLayout {
+    pub(crate) fn new(
+        manifest: &Manifest,
+        estimator_len: usize,
+        defense_len: usize,
+    ) -> ReportLayout {
         let defense = ReportLayout::ESTIMATOR + estimator_len;
         let loss = defense + defense_len;
         let audits = loss + if manifest.has_loss_reports() { Report::LEN } else { 0 };

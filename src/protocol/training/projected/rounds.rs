@@ -14,7 +14,7 @@ use super::references::{self, Heard};
 use super::rules::ProjectedRules;
 use crate::aggregation::RoundRecords;
 use crate::base::id::Origin;
-use crate::protocol::agreed::HeightSettings;
+use crate::protocol::agreed::height::HeightSettings;
 use crate::protocol::method::Test;
 use crate::protocol::output::Output;
 use crate::protocol::rules::Rules;
@@ -53,8 +53,8 @@ fn heard(manifest: &Manifest, settings: &HeightSettings, window: &[&RoundRecords
         }
         for origin in round.senders() {
             if let Some(has_sent) = has_sent.get_mut(origin.index()) {
-*has_sent = true;
-}
+                *has_sent = true;
+            }
         }
         heard = Heard::of(settings, |origin| has_sent.get(origin.index()) == Some(&true));
     }
@@ -160,7 +160,7 @@ impl Rounds {
 
     /// What a closed round adds to the model.
     fn update(&mut self, held: Held<'_>, round: u64) -> Option<Arc<RoundUpdate>> {
-let Held { run, deciding, .. } = held;
+        let Held { run, deciding, .. } = held;
         let known = run.cache.as_ref();
         let known = known.zip(deciding.certified_key(run.rules.height_of(round)));
         if let Some((cache, key)) = &known
@@ -253,7 +253,8 @@ let Held { run, deciding, .. } = held;
         let weights = &self.applied.updates.get(&round)?.weights;
         let HeldRound { run, records, within, .. } = held.round(round)?;
         let defense = self.rules.defense;
-        let standing = defense.standing(held, records, self.rules.report_layout(&run.rules.manifest));
+        let standing =
+            defense.standing(held, records, self.rules.report_layout(&run.rules.manifest));
         let test = |origin: Origin| match standing.rejected_by {
             _ if records.settings.projected().is_suspected(origin) => Test::Audits,
             Some(test) if standing.rejected.contains(&origin) => test,

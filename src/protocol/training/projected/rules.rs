@@ -6,12 +6,12 @@ use super::references;
 use super::report::ReportLayout;
 use crate::base::id::{Height, Origin};
 use crate::consensus::ledger::SegmentLimits;
+use crate::protocol::agreed::height::{HeightOutcome, MethodSettings};
 use crate::protocol::agreed::projected::{ProjectedOutcome, ProjectedSettings};
-use crate::protocol::agreed::{HeightOutcome, MethodSettings};
 use crate::protocol::rules::{
     HISTORY_PATIENCE, LINK_BYTES_PER_S, MethodRules, REMEMBERED_MIN, Rules, Shape,
 };
-use crate::protocol::run_state::RunState;
+use crate::protocol::run_state::state::RunState;
 use crate::run::manifest::Manifest;
 use crate::run::stopping::Stopping;
 use crate::spsa::lb8;
@@ -51,7 +51,9 @@ impl MethodRules for ProjectedRules {
                 bytes_per_round: subspace.slots_per_round as usize,
                 report: self.report_layout(manifest).audits + audit::len_max(manifest),
             },
-            height_bytes: rounds * u64::from(subspace.slots_per_round) * u64::from(subspace.redundancy),
+            height_bytes: rounds
+                * u64::from(subspace.slots_per_round)
+                * u64::from(subspace.redundancy),
             looked_back: by_updates + manifest.revocable(),
             abstention: Some(lb8::ABSTAIN),
             has_blobs: false,
@@ -84,12 +86,15 @@ impl MethodRules for ProjectedRules {
             }
             _ => working.len(),
         };
-        let planning = Planning { manifest, state, height, before, working, fillers, suspected: &suspected };
+        let planning =
+            Planning { manifest, state, height, before, working, fillers, suspected: &suspected };
         let plan = self.estimator.plan(&planning);
         let stopping = common.and_then(|outcome| outcome.stopping);
-        let reputation = |before: &ProjectedOutcome| self.defense.reputation(&before.defense.reputation);
+        let reputation =
+            |before: &ProjectedOutcome| self.defense.reputation(&before.defense.reputation);
         MethodSettings::Projected(Box::new(ProjectedSettings {
-            exponent: before.map_or(manifest.subspace.scale_exponent, |before| before.exponent_next),
+            exponent: before
+                .map_or(manifest.subspace.scale_exponent, |before| before.exponent_next),
             quotas: quotas(&planning, &plan, senders.is_some()),
             schedule: stopping.unwrap_or(Stopping::first(manifest)).schedule(manifest),
             assignment_len: plan.assignment_len,

@@ -6,9 +6,9 @@ use super::strictness::{Strictness, Tolerant};
 use crate::base::digest::ProposalDigest;
 use crate::base::id::{Height, Origin};
 use crate::base::keys::Signature;
-use crate::protocol::agreed::Exclusions;
-use crate::protocol::released;
-use crate::protocol::run_state::RunState;
+use crate::protocol::agreed::height::Exclusions;
+use crate::protocol::released::audits;
+use crate::protocol::run_state::state::RunState;
 use crate::run::guard::Rollback;
 use crate::run::manifest::Manifest;
 use crate::spsa::lb8;
@@ -94,7 +94,7 @@ pub(in crate::protocol) fn samples(
 }
 
 fn strictness(manifest: &Manifest) -> &'static dyn Strictness {
-    released::audits::strictness(manifest).unwrap_or(&Tolerant)
+    audits::strictness(manifest).unwrap_or(&Tolerant)
 }
 
 /// What follows from the audits up to a height.

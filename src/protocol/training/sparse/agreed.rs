@@ -2,16 +2,18 @@
 //!
 //! The agreed model is the base model plus the updates of all heights that no rollback has undone.
 
-use super::Commitment;
+use super::commitment::Commitment;
 use crate::aggregation::quorum::Duty;
 use crate::base::id::{Height, Origin, Round};
 use crate::base::sample::KeyedRng;
 use crate::consensus::blob::{Blob, BlobId};
 use crate::consensus::ledger::{Ledger, SegmentLimits};
 use crate::consensus::roster::ROSTER_LEN_MAX;
-use crate::protocol::agreed::{HeightOutcome, HeightSettings, MethodOutcome, MethodSettings};
+use crate::protocol::agreed::height::{
+    HeightOutcome, HeightSettings, MethodOutcome, MethodSettings,
+};
 use crate::protocol::rules::{HISTORY_PATIENCE, LINK_BYTES_PER_S, MethodRules, Rules, Shape};
-use crate::protocol::run_state::RunState;
+use crate::protocol::run_state::state::RunState;
 use crate::run::attendance::{Attendance, MemberAttendance};
 use crate::run::guard;
 use crate::run::manifest::Manifest;

@@ -2,12 +2,12 @@
 
 use crate::base::id::Round;
 use crate::consensus::blob::BlobId;
-use crate::protocol::Output;
-use crate::protocol::method::Context;
 use crate::sparse::codec::Codec;
 use crate::sparse::gram::{Comparison, Gram, Products};
 
 use super::agreed::Agreed;
+use crate::protocol::method::Context;
+use crate::protocol::output::Output;
 
 #[derive(Default)]
 pub(super) struct Comparing {

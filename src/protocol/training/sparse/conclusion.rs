@@ -3,13 +3,13 @@
 use super::agreed::Agreed;
 use super::decided::Decided;
 use crate::base::id::Origin;
-use crate::protocol::agreed::{Conclusion, HeightOutcome, MethodOutcome};
+use crate::protocol::agreed::height::{Conclusion, HeightOutcome, MethodOutcome};
 use crate::protocol::released::habit::Habit;
-use crate::protocol::run_state::Watched;
+use crate::protocol::run_state::loss::Watched;
 use crate::run::attendance::Attendance;
 use crate::run::credit::Credit;
-use crate::run::manifest::Manifest;
 use crate::run::guard;
+use crate::run::manifest::Manifest;
 use crate::sparse::gram::Products;
 use crate::sparse::outcome::SparseOutcome;
 use crate::sparse::progress::STRETCH_MAX;
@@ -114,7 +114,12 @@ impl Decided<'_> {
             attendance,
             method: MethodOutcome::Sparse(own),
         };
-        Conclusion { update: judge.chain_bytes(manifest, &outcome), outcome, decision: None, exclusions: Vec::new() }
+        Conclusion {
+            update: judge.chain_bytes(manifest, &outcome),
+            outcome,
+            decision: None,
+            exclusions: Vec::new(),
+        }
     }
 
     /// The members' credits after this round. One that was not drawn to send keeps its steps in its residual, so these count.

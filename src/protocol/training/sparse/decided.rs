@@ -1,13 +1,13 @@
 //! What a decided round has: its commitments and records.
 
-use super::Commitment;
 use super::agreed::{Agreed, SparseRules};
+use super::commitment::Commitment;
 use crate::base::id::Origin;
 use crate::consensus::blob::BlobId;
 use crate::consensus::ledger::Ledger;
-use crate::protocol::agreed::{HeightOutcome, HeightSettings};
+use crate::protocol::agreed::height::{HeightOutcome, HeightSettings};
 use crate::protocol::rules::{MethodRules, Rules};
-use crate::protocol::run_state::RunState;
+use crate::protocol::run_state::state::RunState;
 use crate::sparse::gram::Products;
 use crate::sparse::outcome::SparseOutcome;
 use crate::sparse::plan::Plan;

@@ -6,8 +6,8 @@ use super::agreed::Agreed;
 use crate::base::digest::ChainDigest;
 use crate::base::id::Height;
 use crate::learner::Change;
-use crate::protocol::Output;
 use crate::protocol::method::Context;
+use crate::protocol::output::Output;
 
 #[derive(Default)]
 pub(super) struct Model {

@@ -1,7 +1,7 @@
 //! This node's script in the run's [progress](crate::sparse::progress): what it states, and when it holds back.
 
-use super::Commitment;
 use super::agreed::Agreed;
+use super::commitment::Commitment;
 use crate::base::id::Origin;
 use crate::base::time::Time;
 use crate::consensus::ledger::Ledger;

@@ -12,8 +12,8 @@
 
 use std::collections::BTreeMap;
 
-use super::Commitment;
 use super::agreed::{Agreed, SparseRules};
+use super::commitment::Commitment;
 use super::timing::{Exchange, Observed};
 use crate::base::id::Origin;
 use crate::base::time::Time;

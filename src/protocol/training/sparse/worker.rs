@@ -1,7 +1,7 @@
 //! This node's own rounds: the jobs of its trainer, and what it signs.
 
-use super::Commitment;
 use super::agreed::{Agreed, SparseRules};
+use super::commitment::Commitment;
 use super::overlap::Overlap;
 use super::pace::Pace;
 use super::patience::Patience;
@@ -12,10 +12,10 @@ use crate::base::id::{NodeId, Origin, Round};
 use crate::base::time::Time;
 use crate::consensus::blob::{Blob, BlobId};
 use crate::consensus::ledger::{Segment, Tag};
-use crate::protocol::agreed::HeightSettings;
+use crate::protocol::agreed::height::HeightSettings;
 use crate::protocol::method::Context;
+use crate::protocol::output::{Event, Output, Stats};
 use crate::protocol::rules::MethodRules;
-use crate::protocol::{Event, GradientClock, Output, Stats};
 use crate::run::stopping::Report;
 use crate::sparse::finding::Finding;
 use crate::sparse::fragment::Fragment;
@@ -23,6 +23,7 @@ use crate::sparse::job::{Backlog, Job, LastRecord, Trained};
 use crate::sparse::judge::{COMPARED_MIN, has_output_bias};
 use crate::sparse::outcome::SparseOutcome;
 use crate::sparse::plan::{Plan, Timing};
+use crate::spsa::clock::GradientClock;
 
 /// After this number of rounds without training, a member's residual and moments no longer fit the model. With overlap, rounds can be
 /// very short, so the run must also have gone on by this number of steps.

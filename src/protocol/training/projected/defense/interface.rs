@@ -2,20 +2,20 @@
 
 use std::fmt::Debug;
 
+use crate::aggregation::Reputation;
+use crate::base::id::Origin;
+use crate::base::time::Time;
+use crate::protocol::agreed::height::HeightSettings;
+use crate::protocol::agreed::projected::DefenseOutcome;
+use crate::protocol::deciding::Deciding;
+use crate::protocol::method::Test;
+use crate::protocol::run::Run;
+use crate::protocol::run_state::state::RunState;
 use crate::protocol::training::projected::applied::Applied;
 use crate::protocol::training::projected::estimator::interface::Record;
 use crate::protocol::training::projected::height::DecidedHeight;
 use crate::protocol::training::projected::records::{Held, Records};
 use crate::protocol::training::projected::report::ReportLayout;
-use crate::aggregation::Reputation;
-use crate::base::id::Origin;
-use crate::base::time::Time;
-use crate::protocol::agreed::HeightSettings;
-use crate::protocol::agreed::projected::DefenseOutcome;
-use crate::protocol::deciding::Deciding;
-use crate::protocol::method::Test;
-use crate::protocol::run::Run;
-use crate::protocol::run_state::RunState;
 use crate::run::manifest::Manifest;
 use crate::sparse::finding::Finding;
 use crate::spsa::rating::job::{Objections, RatingJob};

@@ -1,13 +1,13 @@
 //! The [aggregation rule](crate::aggregation) that the manifest names, and nothing else.
 
 use super::interface::{Defense, Judgment, reputation_after};
-use crate::protocol::training::projected::estimator::interface::Record;
-use crate::protocol::training::projected::height::DecidedHeight;
-use crate::protocol::training::projected::records::weightless;
 use crate::aggregation::Reputation;
 use crate::base::id::Origin;
 use crate::protocol::agreed::projected::DefenseOutcome;
 use crate::protocol::method::Test;
+use crate::protocol::training::projected::estimator::interface::Record;
+use crate::protocol::training::projected::height::DecidedHeight;
+use crate::protocol::training::projected::records::weightless;
 use crate::sparse::finding::Finding;
 
 #[derive(Debug)]
@@ -25,7 +25,11 @@ impl Defense for NamedRule {
         before.values()
     }
 
-    fn judge(&self, height: &DecidedHeight<'_>, _: &dyn Fn(u64) -> Option<Vec<Record>>) -> Judgment {
+    fn judge(
+        &self,
+        height: &DecidedHeight<'_>,
+        _: &dyn Fn(u64) -> Option<Vec<Record>>,
+    ) -> Judgment {
         let outcome = DefenseOutcome { reputation: reputation(height), ..Default::default() };
         Judgment { outcome, ..Judgment::default() }
     }

@@ -7,17 +7,17 @@ use std::fmt::Debug;
 use std::ops::Range;
 
 use super::pacer::Pacer;
-use crate::protocol::training::projected::height::DecidedHeight;
-use crate::protocol::training::projected::records::{Held, HeldRound};
 use crate::aggregation::{Choice, RoundRecords};
 use crate::base::id::{Origin, Slot};
-use crate::protocol::agreed::HeightSettings;
+use crate::protocol::agreed::height::HeightSettings;
 use crate::protocol::agreed::projected::{EstimatorOutcome, EstimatorSettings, ProjectedOutcome};
 use crate::protocol::decided::decision::Update;
 use crate::protocol::decided::timeline::Coefficients;
 use crate::protocol::rules::Shape;
 use crate::protocol::run::Run;
-use crate::protocol::run_state::RunState;
+use crate::protocol::run_state::state::RunState;
+use crate::protocol::training::projected::height::DecidedHeight;
+use crate::protocol::training::projected::records::{Held, HeldRound};
 use crate::run::manifest::Manifest;
 use crate::spsa::lb8;
 use crate::spsa::update::RoundUpdate;
@@ -51,7 +51,13 @@ pub(in crate::protocol) trait Estimator: Debug + Send + Sync {
     }
 
     /// Those of the active members whose records count in a height. `None` if all may send.
-    fn senders(&self, _: &Manifest, _: &RunState, _height: u64, _: &[Origin]) -> Option<Vec<Origin>> {
+    fn senders(
+        &self,
+        _: &Manifest,
+        _: &RunState,
+        _height: u64,
+        _: &[Origin],
+    ) -> Option<Vec<Origin>> {
         None
     }
 
@@ -194,7 +200,8 @@ pub(in crate::protocol) trait Updater: Send + Sync {
     fn update(&mut self, round: HeldRound<'_>, weighing: Weighing<'_>) -> RoundUpdate;
 
     /// Each member's values in a round, in typical magnitudes and clipped as in an update.
-    fn clipped(&self, round: HeldRound<'_>, compared: Option<&RoundRecords>) -> Option<Vec<Record>>;
+    fn clipped(&self, round: HeldRound<'_>, compared: Option<&RoundRecords>)
+    -> Option<Vec<Record>>;
 
     /// The search that the updates steer, if they do not move the model themselves.
     fn search(&self) -> Option<&dyn Search> {

@@ -1,13 +1,13 @@
 //! When a node measures, and how long it waits for others. No other node depends on these choices.
 
-use crate::protocol::training::projected::records::Held;
 use crate::base::id::Origin;
 use crate::base::time::Time;
-use crate::protocol::agreed::HeightSettings;
+use crate::protocol::agreed::height::HeightSettings;
 use crate::protocol::deciding::Deciding;
 use crate::protocol::method::Context;
 use crate::protocol::neighbors::Neighbors;
 use crate::protocol::run::Run;
+use crate::protocol::training::projected::records::Held;
 use crate::spsa::keeping_up::Lateness;
 use crate::subspace::job::Assignment;
 

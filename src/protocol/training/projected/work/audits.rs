@@ -1,13 +1,13 @@
 //! Audits: repeats assignments of other members ([`crate::subspace::audit`]).
 
 use super::state::ProjectedTraining;
-use crate::protocol::training::projected::own::{AuditPlan, Repetition};
-use crate::protocol::training::projected::records::{Held, Records};
-use crate::protocol::training::projected::verdicts::{AUDIT_LAG, repeated};
 use crate::base::digest::ProposalDigest;
 use crate::base::id::{Height, Round};
 use crate::protocol::deciding::Deciding;
 use crate::protocol::run::Run;
+use crate::protocol::training::projected::own::{AuditPlan, Repetition};
+use crate::protocol::training::projected::records::{Held, Records};
+use crate::protocol::training::projected::verdicts::{AUDIT_LAG, repeated};
 use crate::spsa::lb8;
 use crate::subspace::audit::{self, Auditor, Target};
 use crate::subspace::job::{Assignment, Trail};
@@ -29,8 +29,7 @@ impl ProjectedTraining {
         let manifest = &run.rules.manifest;
         let audited =
             height.checked_sub(AUDIT_LAG).filter(|_| manifest.subspace.audit_permille > 0)?;
-        if deciding.settings(audited)?.roster_len <= audit::DOUBTERS_MIN
-        {
+        if deciding.settings(audited)?.roster_len <= audit::DOUBTERS_MIN {
             // So few auditors reach no verdict.
             return None;
         }
@@ -87,7 +86,8 @@ impl ProjectedTraining {
             if !records.is_repeatable(origin, gradient) {
                 continue;
             }
-            let assignment = Assignment { rows, ..Assignment::new(Round(round), slots, owner, gradient) };
+            let assignment =
+                Assignment { rows, ..Assignment::new(Round(round), slots, owner, gradient) };
             // The member had closed all earlier rounds, or all but the last one. Nobody knows which, so both models are
             // tried.
             for to in round.saturating_sub(open.into())..=round {

@@ -16,16 +16,16 @@
 
 use super::state::ProjectedTraining;
 use super::tally::{Arrivals, Holdings};
-use crate::protocol::training::projected::estimator::pacer::{HalfRound, RoundWait};
-use crate::protocol::training::projected::records::{Held, HeldRound};
-use crate::protocol::training::projected::references::{self, Heard};
 use crate::base::id::{Origin, Round};
 use crate::base::time::Time;
-use crate::protocol::agreed::HeightSettings;
+use crate::protocol::agreed::height::HeightSettings;
 use crate::protocol::deciding::Deciding;
 use crate::protocol::method::Context;
 use crate::protocol::output::{Event, Output};
 use crate::protocol::run::Run;
+use crate::protocol::training::projected::estimator::pacer::{HalfRound, RoundWait};
+use crate::protocol::training::projected::records::{Held, HeldRound};
+use crate::protocol::training::projected::references::{self, Heard};
 use crate::spsa::lb8;
 use crate::subspace::projected_gradient::Gradient;
 
@@ -74,7 +74,8 @@ impl ProjectedTraining {
     fn has_enough(&mut self, node: Context<'_>, [held, wanted]: [u64; 2], now: Time) -> bool {
         let Context { run, deciding, .. } = node;
         let waits_until = self.closing.grace_due.take();
-        let has_barrier = run.rules.manifest.subspace.staleness == 1 && !run.rules.shape.has_long_rounds;
+        let has_barrier =
+            run.rules.manifest.subspace.staleness == 1 && !run.rules.shape.has_long_rounds;
         let has_part = |part: u64| 16 * held >= wanted * part;
         if !has_part(if has_barrier { BARRIER_16 } else { ENOUGH_16 })
             || self.follows_in_vain(run, deciding)
@@ -101,7 +102,13 @@ impl ProjectedTraining {
     }
 
     /// Whether this node will make more probes in a round of single steps, after the `made` ones.
-    fn has_probes_left(&self, run: &Run, settings: &HeightSettings, round: u64, made: usize) -> bool {
+    fn has_probes_left(
+        &self,
+        run: &Run,
+        settings: &HeightSettings,
+        round: u64,
+        made: usize,
+    ) -> bool {
         let probes = self.worker.is_on && !run.follows && run.config.gradient == Gradient::Probe;
         probes
             && run.rules.manifest.subspace.staleness > 1
@@ -113,7 +120,8 @@ impl ProjectedTraining {
     /// the settings of the round are not known yet.
     fn count(&mut self, run: &Run, deciding: &Deciding, round: u64) -> Option<[u64; 2]> {
         let (certified, height) = (deciding.certified(), run.rules.height_of(round));
-        let HeldRound { records, within, .. } = Held { run, deciding, own: &self.own }.round(round)?;
+        let HeldRound { records, within, .. } =
+            Held { run, deciding, own: &self.own }.round(round)?;
         let settings = records.settings;
         let is_current = |tally: &Holdings| (tally.round, tally.certified) == (round, certified);
         let mut tally = self.closing.tally.take().filter(is_current);
@@ -166,8 +174,7 @@ impl ProjectedTraining {
         }
         // One or two members would close each round by half of their own probes, and their quotas would halve again and again.
         let made = |me: &Origin| records.part(within, *me).len();
-        let unfinished =
-            me.filter(|me| self.has_probes_left(run, settings, round, made(me)));
+        let unfinished = me.filter(|me| self.has_probes_left(run, settings, round, made(me)));
         let own = unfinished.and_then(|me| tally.held.get(me.index()).copied()).unwrap_or(0);
         let counts = [tally.held_all - u64::from(own), tally.wanted_all];
         self.closing.tally = Some(tally);
@@ -178,9 +185,14 @@ impl ProjectedTraining {
     /// needs heights even so, and so does the end of a run whose time is up.
     pub(super) fn follows_in_vain(&self, run: &Run, deciding: &Deciding) -> bool {
         let is_measured = |round| {
-            self.held(run, deciding).round(round).is_some_and(|HeldRound { records, within, .. }| {
-                records.parts(within).flat_map(|(_, part)| part).any(|&byte| byte != lb8::ABSTAIN)
-            })
+            self.held(run, deciding).round(round).is_some_and(
+                |HeldRound { records, within, .. }| {
+                    records
+                        .parts(within)
+                        .flat_map(|(_, part)| part)
+                        .any(|&byte| byte != lb8::ABSTAIN)
+                },
+            )
         };
         run.follows
             && !(self.rounds.closed()..run.rules.first_round(deciding.chain.open().end))
@@ -192,7 +204,7 @@ impl ProjectedTraining {
     /// Whether a round waits for references. Fast members would otherwise go on so quickly that no record of the slow ones came in time.
     fn awaits_references(&self, run: &Run, deciding: &Deciding, round: u64) -> bool {
         let rules = &run.rules;
-let is_single = !rules.shape.has_long_rounds;
+        let is_single = !rules.shape.has_long_rounds;
         let settings = deciding.settings(rules.height_of(round));
         let Some(settings) = settings.filter(|own| own.projected().duty.is_some()) else {
             return false;
@@ -201,7 +213,8 @@ let is_single = !rules.shape.has_long_rounds;
         // A member that has skipped this round will not come back to it.
         let end = if is_single { rules.first_round(deciding.chain.open().end) } else { 0 };
         let rounds = (first..=round).rev().chain(round + 1..end);
-        let held: Vec<_> = rounds.filter_map(|round| self.held(run, deciding).round(round)).collect();
+        let held: Vec<_> =
+            rounds.filter_map(|round| self.held(run, deciding).round(round)).collect();
         let has_sent =
             |origin| held.iter().any(|round| !round.records.part(round.within, origin).is_empty());
         // A height has many single steps, and each would take a patience time.

@@ -3,8 +3,8 @@
 use super::state::ProjectedTraining;
 use crate::base::id::Origin;
 use crate::base::time::Time;
-use crate::protocol::LAG_ROUNDS;
 use crate::protocol::deciding::Deciding;
+use crate::protocol::limits::LAG_ROUNDS;
 use crate::protocol::run::Run;
 
 impl ProjectedTraining {

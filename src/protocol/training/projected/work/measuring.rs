@@ -4,16 +4,16 @@
 //! run `S` rounds ahead of those it has closed. Between two pieces of that work, it makes its audits and its report.
 
 use super::state::{Job, ProjectedTraining, Worker};
-use crate::protocol::training::projected::estimator::pacer::Turn;
-use crate::protocol::training::projected::records::Held;
 use crate::base::id::{Origin, Round};
 use crate::base::time::Time;
 use crate::learner::Change;
-use crate::protocol::agreed::HeightSettings;
+use crate::protocol::agreed::height::HeightSettings;
 use crate::protocol::deciding::Deciding;
 use crate::protocol::method::Context;
 use crate::protocol::output::{Event, Output};
 use crate::protocol::run::Run;
+use crate::protocol::training::projected::estimator::pacer::Turn;
+use crate::protocol::training::projected::records::Held;
 use crate::spsa::rating::job::{Objections, RatingJob};
 use crate::subspace::job::Assignment;
 
@@ -75,8 +75,9 @@ impl ProjectedTraining {
     /// vote does not lapse.
     fn abstain(&mut self, run: &Run, deciding: &Deciding, assignment: &Assignment) {
         let settings = deciding.settings(run.rules.height_of(assignment.round.0));
-        let quota = settings
-            .and_then(|settings| settings.projected().quotas.get(deciding.origin(&run.me)?.index()));
+        let quota = settings.and_then(|settings| {
+            settings.projected().quotas.get(deciding.origin(&run.me)?.index())
+        });
         let count = quota.map_or(1, |quota| (*quota as usize).max(1));
         self.add_grads(run, deciding, assignment, &vec![f64::NAN; count]);
         if self.worker.position >= count {
@@ -157,7 +158,10 @@ impl ProjectedTraining {
                 return Err(Some("this node only follows, and no other member measures".into()));
             }
             if waits {
-                return Err(Some(format!("round {} lacks records of others", self.rounds.closed())));
+                return Err(Some(format!(
+                    "round {} lacks records of others",
+                    self.rounds.closed()
+                )));
             }
             let held = Held { run, deciding, own: &self.own };
             let turn = Turn { held, settings, me: origin, place: self.place(), now };
@@ -176,7 +180,10 @@ impl ProjectedTraining {
             self.worker.due = piece.err();
             let Ok(piece) = piece else { return Err(None) };
             let len = if run.config.measures_whole_records { left } else { piece };
-            return self.next_assignment(node, settings, origin, len, out).map(Job::Measure).ok_or(None);
+            return self
+                .next_assignment(node, settings, origin, len, out)
+                .map(Job::Measure)
+                .ok_or(None);
         }
     }
 
@@ -236,7 +243,8 @@ impl ProjectedTraining {
             _ => return false,
         };
         self.worker.task = None;
-        if let Some(due) = self.pacer.note_piece(run, &assignment, !repeats, self.worker.since, now) {
+        if let Some(due) = self.pacer.note_piece(run, &assignment, !repeats, self.worker.since, now)
+        {
             self.worker.due = Some(due);
         }
         let [forward, backward] = assignment.passes(&run.rules.manifest);
@@ -280,8 +288,11 @@ impl ProjectedTraining {
         if own.bytes.is_empty() {
             own.gradient = assignment.gradient;
         }
-        own.bytes
-            .extend(grads.iter().map(|grad| self.rules.estimator.byte(*grad, settings.projected().exponent)));
+        own.bytes.extend(
+            grads
+                .iter()
+                .map(|grad| self.rules.estimator.byte(*grad, settings.projected().exponent)),
+        );
         if own.counts.len() <= within {
             own.counts.resize(within + 1, 0);
         }

@@ -1,20 +1,20 @@
 //! Routes what consensus tells this node's training to the parts that it concerns.
 
 use super::state::ProjectedTraining;
-use crate::protocol::training::projected::conclusion::conclude;
-use crate::protocol::training::projected::records::Held;
-use crate::protocol::training::projected::verdicts;
 use crate::base::id::{Height, NodeId, Origin, Round};
 use crate::base::time::Time;
 use crate::consensus::ledger::Segment;
 use crate::learner::Change;
-use crate::protocol::agreed::{Conclusion, Exclusions};
+use crate::protocol::agreed::height::{Conclusion, Exclusions};
 use crate::protocol::deciding::Deciding;
 use crate::protocol::input::Input;
 use crate::protocol::method::{Activity, Context, Method, Notice, View, Weights};
 use crate::protocol::neighbors::Tempo;
 use crate::protocol::output::{Entry, Event, Output};
 use crate::protocol::run::Run;
+use crate::protocol::training::projected::conclusion::conclude;
+use crate::protocol::training::projected::records::Held;
+use crate::protocol::training::projected::verdicts;
 
 impl ProjectedTraining {
     /// How fast the run goes on at this node.
@@ -157,7 +157,8 @@ impl Method for ProjectedTraining {
     fn deadline(&self, node: Context<'_>, is_started: bool, is_recovering: bool) -> Option<Time> {
         let patience = self.patience_due(node.run, node.deciding).filter(|_| is_started);
         let complete = self.complete_due(node.run, node.deciding).filter(|_| !is_recovering);
-                let all = [patience, complete, self.closing.grace_due, self.worker.due, self.pacer.deadline()];
+        let all =
+            [patience, complete, self.closing.grace_due, self.worker.due, self.pacer.deadline()];
         all.into_iter().flatten().min()
     }
 

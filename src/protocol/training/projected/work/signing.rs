@@ -1,16 +1,16 @@
 //! This node's own records, from the first measurement to the signature.
 
 use super::state::{Job, ProjectedTraining};
-use crate::protocol::training::projected::own::Own;
-use crate::protocol::training::projected::verdicts::AUDIT_LAG;
 use crate::base::id::Origin;
 use crate::base::keys::Signature;
 use crate::consensus::ledger::Segment;
-use crate::protocol::agreed::HeightSettings;
+use crate::protocol::agreed::height::HeightSettings;
 use crate::protocol::deciding::Deciding;
 use crate::protocol::method::Context;
 use crate::protocol::output::{Event, Output};
 use crate::protocol::run::Run;
+use crate::protocol::training::projected::own::Own;
+use crate::protocol::training::projected::verdicts::AUDIT_LAG;
 use crate::run::stopping;
 use crate::spsa::lb8;
 
@@ -85,7 +85,8 @@ impl ProjectedTraining {
         // A closed segment stays as it is, because voters may already have voted for it.
         let is_final = records.closed || records.counts.len() > rounds;
         let has_records = !records.bytes.is_empty();
-        let is_expected = manifest.has_loss_reports() || self.rules.estimator.report_len(manifest) > 0;
+        let is_expected =
+            manifest.has_loss_reports() || self.rules.estimator.report_len(manifest) > 0;
         let has_news =
             (is_expected && has_records) || audits.is_some() || own.survey.outer_step.is_some();
         if !has_news || is_final || (has_records && records.gradient != run.config.gradient) {

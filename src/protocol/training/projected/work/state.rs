@@ -3,36 +3,36 @@
 use std::collections::BTreeMap;
 
 use super::tally::Closing;
+use crate::base::id::Origin;
+use crate::base::time::Time;
+use crate::protocol::deciding::Deciding;
+use crate::protocol::output::Stats;
+use crate::protocol::run::Run;
 use crate::protocol::training::projected::defense::interface::Examiner;
 use crate::protocol::training::projected::estimator::pacer::{Pacer, Place};
 use crate::protocol::training::projected::own::OwnHeights;
 use crate::protocol::training::projected::records::Held;
 use crate::protocol::training::projected::rounds::Rounds;
 use crate::protocol::training::projected::rules::ProjectedRules;
-use crate::base::id::Origin;
-use crate::base::time::Time;
-use crate::protocol::deciding::Deciding;
-use crate::protocol::output::Stats;
-use crate::protocol::run::Run;
 use crate::spsa::rating::job::RatingJob;
 use crate::spsa::update::PageChange;
 use crate::subspace::job::Assignment;
 
 /// This node's work, and the rounds in which it takes part.
 pub(in crate::protocol) struct ProjectedTraining {
-    pub rules: ProjectedRules,
-    pub rounds: Rounds,
-    pub closing: Closing,
-    pub worker: Worker,
-    pub pacer: Box<dyn Pacer>,
-    pub examiner: Option<Box<dyn Examiner>>,
-    pub stopwatch: Stopwatch,
-    pub own: OwnHeights,
+    pub(super) rules: ProjectedRules,
+    pub(super) rounds: Rounds,
+    pub(super) closing: Closing,
+    pub(super) worker: Worker,
+    pub(super) pacer: Box<dyn Pacer>,
+    pub(super) examiner: Option<Box<dyn Examiner>>,
+    pub(super) stopwatch: Stopwatch,
+    pub(super) own: OwnHeights,
     /// The first round that the auditors' trailing model does not include, if there is such a model.
-    pub trailing: Option<u64>,
+    pub(super) trailing: Option<u64>,
     /// The scores of members that failed the audits, as far as this node has derived them.
-    pub convicted: BTreeMap<Origin, f64>,
-    pub stats: Stats,
+    pub(super) convicted: BTreeMap<Origin, f64>,
+    pub(super) stats: Stats,
 }
 
 impl ProjectedTraining {
@@ -81,7 +81,7 @@ impl ProjectedTraining {
 
 /// A piece of work that was asked for.
 #[derive(Clone, Debug, PartialEq)]
-pub(in crate::protocol) enum Job {
+pub(super) enum Job {
     Measure(Assignment),
     Repeat(Assignment),
     Rate(RatingJob),
@@ -91,7 +91,7 @@ pub(in crate::protocol) enum Job {
 
 /// What this node measures.
 #[derive(Default)]
-pub(in crate::protocol) struct Worker {
+pub(super) struct Worker {
     /// The round in which it measures next, and its position in the assignment.
     pub round: u64,
     pub position: usize,
@@ -124,7 +124,7 @@ impl Worker {
 
 /// How long the run has lasted. A node that starts late goes on from the certified time.
 #[derive(Debug, Default)]
-pub(in crate::protocol) struct Stopwatch {
+pub(super) struct Stopwatch {
     pub elapsed_s: f64,
     pub read_at: Option<Time>,
 }

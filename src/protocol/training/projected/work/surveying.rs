@@ -2,12 +2,12 @@
 //! ([`crate::run::stopping`]), and the distance from which the learning rate follows.
 
 use super::state::{Job, ProjectedTraining, Stopwatch};
-use crate::protocol::training::projected::applied::{lengths_after, with_update};
-use crate::protocol::training::projected::estimator::interface::Survey;
 use crate::base::id::Round;
 use crate::base::time::Time;
 use crate::protocol::deciding::Deciding;
 use crate::protocol::run::Run;
+use crate::protocol::training::projected::applied::{lengths_after, with_update};
+use crate::protocol::training::projected::estimator::interface::Survey;
 use crate::spsa::update::PageChange;
 use crate::subspace::learning_rate::{self, Distance};
 
@@ -37,8 +37,8 @@ impl ProjectedTraining {
         {
             *elapsed_s -= ahead_s;
             for height in self.own.values_mut() {
-height.survey.elapsed_s = None;
-}
+                height.survey.elapsed_s = None;
+            }
         }
         *elapsed_s = elapsed_s.max(certified_s);
     }
@@ -100,7 +100,7 @@ height.survey.elapsed_s = None;
         }
         self.worker.task = None;
         let rules = &run.rules;
-let height = self.worker.height;
+        let height = self.worker.height;
         let manifest = &rules.manifest;
         let Some(last) = self.rounds.closed().checked_sub(1) else { return };
         let Some(update) = self.rounds.applied.updates.get(&last) else { return };
@@ -126,8 +126,11 @@ let height = self.worker.height;
             slots,
             square,
         };
-        let mut multiple =
-            if manifest.subspace.step_auto { self.rules.estimator.proposal(&survey) } else { Some(1.0) };
+        let mut multiple = if manifest.subspace.step_auto {
+            self.rules.estimator.proposal(&survey)
+        } else {
+            Some(1.0)
+        };
         if distance.shortened < 1.0 {
             multiple = Some(multiple.unwrap_or(1.0).min(distance.shortened));
         }

@@ -4,18 +4,20 @@
 
 mod weighing;
 
-use super::interface::{Defense, Examiner, Judgment, Standing, reputation_after};
-use super::named_rule::{self, NamedRule};
-use super::ratings::{self, Ratings};
+use crate::aggregation::{Cosines, Reputation};
+use crate::base::id::Origin;
+use crate::protocol::agreed::height::HeightSettings;
+use crate::protocol::method::Test;
+use crate::protocol::run::Run;
+use crate::protocol::training::projected::defense::interface::{
+    Defense, Examiner, Judgment, Standing, reputation_after,
+};
+use crate::protocol::training::projected::defense::named_rule::{self, NamedRule};
+use crate::protocol::training::projected::defense::ratings::{self, Ratings};
 use crate::protocol::training::projected::estimator::interface::Record;
 use crate::protocol::training::projected::height::DecidedHeight;
 use crate::protocol::training::projected::records::{Held, Records};
 use crate::protocol::training::projected::report::ReportLayout;
-use crate::aggregation::{Cosines, Reputation};
-use crate::base::id::Origin;
-use crate::protocol::agreed::HeightSettings;
-use crate::protocol::method::Test;
-use crate::protocol::run::Run;
 use crate::run::manifest::Manifest;
 use crate::sparse::finding::Finding;
 

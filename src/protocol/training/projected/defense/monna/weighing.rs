@@ -2,22 +2,27 @@
 
 use std::sync::Arc;
 
-use crate::protocol::training::projected::defense::interface::{Judgment, Standing, rejected_before};
-use crate::protocol::training::projected::defense::ratings::NOTABLE_PART;
-use crate::protocol::training::projected::estimator::interface::Record;
-use crate::protocol::training::projected::height::DecidedHeight;
-use crate::protocol::training::projected::records::Records;
 use crate::aggregation::Reputation;
 use crate::aggregation::quorum::Duty;
 use crate::base::id::Round;
 use crate::protocol::agreed::projected::DefenseOutcome;
 use crate::protocol::method::Test;
+use crate::protocol::training::projected::defense::interface::{
+    Judgment, Standing, rejected_before,
+};
+use crate::protocol::training::projected::defense::ratings::NOTABLE_PART;
+use crate::protocol::training::projected::estimator::interface::Record;
+use crate::protocol::training::projected::height::DecidedHeight;
+use crate::protocol::training::projected::records::Records;
 use crate::run::manifest::Manifest;
 use crate::spsa::monna::{HeightRecords, Weighing};
 
 /// What the momenta say of the members in a height, if they fit. Until the height before it is
 /// certified, its rounds get the newest weights.
-pub(in crate::protocol) fn standing(manifest: &Manifest, Records { state, settings, .. }: Records<'_>) -> Option<Standing> {
+pub(in crate::protocol) fn standing(
+    manifest: &Manifest,
+    Records { state, settings, .. }: Records<'_>,
+) -> Option<Standing> {
     manifest.momentum_len(settings.roster_len)?;
     let before = settings.height.min(state.certified()).checked_sub(1);
     let Some(before) = before.and_then(|height| state.outcome(height)) else {
@@ -56,7 +61,11 @@ pub(in crate::protocol) fn weigh(
 }
 
 /// The judgment with these weights. They count from the next height on.
-pub(in crate::protocol) fn judgment(height: &DecidedHeight<'_>, reputation: Reputation, weighed: Weighing) -> Judgment {
+pub(in crate::protocol) fn judgment(
+    height: &DecidedHeight<'_>,
+    reputation: Reputation,
+    weighed: Weighing,
+) -> Judgment {
     let Weighing { weights, rejected, momenta } = weighed;
     let Records { state, settings, .. } = height.records;
     Judgment {

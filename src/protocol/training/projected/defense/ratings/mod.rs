@@ -3,16 +3,18 @@
 
 mod rater;
 
-use super::interface::{Defense, Examiner, Judgment, Standing, rejected_before, reputation_after};
-use crate::protocol::training::projected::estimator::interface::Record;
-use crate::protocol::training::projected::height::DecidedHeight;
-use crate::protocol::training::projected::records::{Held, Records};
-use crate::protocol::training::projected::report::ReportLayout;
 use crate::aggregation::{Opposition, Reputation};
 use crate::base::id::Origin;
 use crate::protocol::agreed::projected::DefenseOutcome;
 use crate::protocol::method::Test;
 use crate::protocol::run::Run;
+use crate::protocol::training::projected::defense::interface::{
+    Defense, Examiner, Judgment, Standing, rejected_before, reputation_after,
+};
+use crate::protocol::training::projected::estimator::interface::Record;
+use crate::protocol::training::projected::height::DecidedHeight;
+use crate::protocol::training::projected::records::{Held, Records};
+use crate::protocol::training::projected::report::ReportLayout;
 use crate::sparse::finding::Finding;
 use crate::spsa::rating::ballot::{self, Ballot, Circle};
 use rater::Rater;
@@ -45,7 +47,11 @@ impl Defense for Ratings {
         Standing { rejected, rejected_by: Some(Test::Ratings), weights: Vec::new() }
     }
 
-    fn judge(&self, height: &DecidedHeight<'_>, _: &dyn Fn(u64) -> Option<Vec<Record>>) -> Judgment {
+    fn judge(
+        &self,
+        height: &DecidedHeight<'_>,
+        _: &dyn Fn(u64) -> Option<Vec<Record>>,
+    ) -> Judgment {
         let reputation = reputation_after(height, Opposition::remember);
         judgment(height, reputation, rejected(height.records, height.layout))
     }
@@ -56,7 +62,11 @@ impl Defense for Ratings {
 }
 
 /// The judgment on a height in whose own rounds these members are `rejected`.
-pub(in crate::protocol) fn judgment(height: &DecidedHeight<'_>, reputation: Reputation, rejected: Vec<Origin>) -> Judgment {
+pub(in crate::protocol) fn judgment(
+    height: &DecidedHeight<'_>,
+    reputation: Reputation,
+    rejected: Vec<Origin>,
+) -> Judgment {
     Judgment {
         left_out: rejected.clone(),
         outcome: DefenseOutcome { reputation, rejected, ..Default::default() },

@@ -2,16 +2,16 @@
 
 use std::ops::Range;
 
+use crate::base::id::{Origin, Round};
+use crate::base::sample::KeyedRng;
+use crate::base::time::Time;
+use crate::protocol::agreed::height::HeightSettings;
+use crate::protocol::deciding::Deciding;
+use crate::protocol::run::Run;
 use crate::protocol::training::projected::applied::Applied;
 use crate::protocol::training::projected::defense::interface::{Examiner, rejected_before};
 use crate::protocol::training::projected::estimator::spsa::updates::values;
 use crate::protocol::training::projected::records::Held;
-use crate::base::id::{Origin, Round};
-use crate::base::sample::KeyedRng;
-use crate::base::time::Time;
-use crate::protocol::agreed::HeightSettings;
-use crate::protocol::deciding::Deciding;
-use crate::protocol::run::Run;
 use crate::spsa::aggregation::Values;
 use crate::spsa::rating::ballot::{Ballot, Circle};
 use crate::spsa::rating::job::{
@@ -49,17 +49,16 @@ impl Examiner for Rater {
         }
         let duty = settings.projected().duty.as_ref()?;
         let me = deciding.chain.origin_at(&run.me, settings)?;
-        let Sample { rounds, new_heights } =
-            self.sampler.next(deciding.certified(), now)?;
+        let Sample { rounds, new_heights } = self.sampler.next(deciding.certified(), now)?;
         let plan = deciding.settings(run.rules.height_of(rounds.start))?.projected().spsa().plan;
         let to_model = to_measured_model(run, applied, &rounds)?;
         let rounds = decoded(held, rounds);
         let count = |origin| rounds.iter().map(|(_, values)| values.count(origin)).sum::<usize>();
         let circle = Circle::new(settings.roster_len);
-        let subjects: Vec<Origin> = circle.subjects(me).filter(|other| duty.members.contains(other)).collect();
+        let subjects: Vec<Origin> =
+            circle.subjects(me).filter(|other| duty.members.contains(other)).collect();
         let mut members = [&subjects[..], &[me]].concat();
-        let heights =
-            new_heights.map(|height| heights_of(held, height, &members)).collect();
+        let heights = new_heights.map(|height| heights_of(held, height, &members)).collect();
         members.retain(|member| count(*member) > 0);
         let whole = plan.table.probes() * rounds.len();
         let id = |origin| deciding.state().roster().id(origin).copied();
@@ -106,7 +105,8 @@ impl Examiner for Rater {
         };
         let roster = deciding.state().roster();
         let objection = |subject| self.objections.get(roster.id(subject)?).copied();
-        let objections: Vec<_> = Circle::new(settings.roster_len).subjects(me).map(objection).collect();
+        let objections: Vec<_> =
+            Circle::new(settings.roster_len).subjects(me).map(objection).collect();
         Ballot::new(&objections).to_bytes().into()
     }
 }
@@ -120,26 +120,24 @@ fn decoded(held: Held<'_>, rounds: Range<u64>) -> Vec<(Round, Values)> {
 fn heights_of(held: Held<'_>, height: u64, members: &[Origin]) -> Vec<MemberHeight> {
     let Held { run, deciding, .. } = held;
     let all = decoded(held, run.rules.rounds_of(height));
-        let of_member = |origin: Origin| {
-            let rounds = all
-                .iter()
-                .map(|(round, values)| (*round, values.clipped(&run.rules.manifest, origin)));
-            let rounds: Vec<_> = rounds.filter(|(_, values)| !values.is_empty()).collect();
-            let member = *deciding.state().roster().id(origin)?;
-            (!rounds.is_empty()).then_some(MemberHeight { member, rounds })
-        };
-        members.iter().copied().filter_map(of_member).collect()
-    }
+    let of_member = |origin: Origin| {
+        let rounds =
+            all.iter().map(|(round, values)| (*round, values.clipped(&run.rules.manifest, origin)));
+        let rounds: Vec<_> = rounds.filter(|(_, values)| !values.is_empty()).collect();
+        let member = *deciding.state().roster().id(origin)?;
+        (!rounds.is_empty()).then_some(MemberHeight { member, rounds })
+    };
+    members.iter().copied().filter_map(of_member).collect()
+}
 
-    /// The changes that lead to the mean model at which these rounds were measured. Members that were
-    /// ahead have lacked the last updates, and the middle is as fair to them as to the others. No
-    /// update of these rounds is in it, since that would depend on the rated records.
-    fn to_measured_model(run: &Run, applied: &Applied, rounds: &Range<u64>) -> Option<Vec<PageChange>> {
-        let rules = &run.rules;
-        let oldest = rounds.end.saturating_sub(rules.manifest.subspace.staleness.into());
-        let mut changes = applied.take_back_from(Round(rounds.start))?;
-        let last = applied.between(rounds.start, oldest.min(rounds.start))?;
-        changes.extend(last.iter().map(PageChange::halved));
-        Some(changes)
-    }
-
+/// The changes that lead to the mean model at which these rounds were measured. Members that were
+/// ahead have lacked the last updates, and the middle is as fair to them as to the others. No
+/// update of these rounds is in it, since that would depend on the rated records.
+fn to_measured_model(run: &Run, applied: &Applied, rounds: &Range<u64>) -> Option<Vec<PageChange>> {
+    let rules = &run.rules;
+    let oldest = rounds.end.saturating_sub(rules.manifest.subspace.staleness.into());
+    let mut changes = applied.take_back_from(Round(rounds.start))?;
+    let last = applied.between(rounds.start, oldest.min(rounds.start))?;
+    changes.extend(last.iter().map(PageChange::halved));
+    Some(changes)
+}

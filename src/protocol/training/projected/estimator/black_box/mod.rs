@@ -8,13 +8,15 @@ mod updates;
 
 use std::ops::Range;
 
-use crate::protocol::training::projected::estimator::interface::{Estimator, Plan, Planning, Survey, Updater};
-use crate::protocol::training::projected::estimator::pacer::Pacer;
-use crate::protocol::training::projected::estimator::subspace::slots::{assignment_len, least_len};
-use crate::protocol::training::projected::height::DecidedHeight;
 use crate::base::id::Origin;
 use crate::protocol::agreed::projected::EstimatorSettings;
 use crate::protocol::run::Run;
+use crate::protocol::training::projected::estimator::interface::{
+    Estimator, Plan, Planning, Survey, Updater,
+};
+use crate::protocol::training::projected::estimator::pacer::Pacer;
+use crate::protocol::training::projected::estimator::subspace::slots::{assignment_len, least_len};
+use crate::protocol::training::projected::height::DecidedHeight;
 use crate::run::manifest::Manifest;
 use crate::subspace::black_box::{self, Search, Start};
 use pacing::BlackBoxPacer;

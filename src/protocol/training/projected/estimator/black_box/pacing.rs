@@ -4,13 +4,13 @@
 //! step or two wide, so a slope that was measured one step too early is largely wrong. A member therefore waits for the rest of the
 //! last round, but only for a part of its own round, and only for members that were on time before.
 
-use crate::protocol::training::projected::estimator::pacer::{Pacer, Turn};
-use crate::protocol::training::projected::estimator::subspace::pacing::Pieces;
 use crate::base::id::Origin;
 use crate::base::time::Time;
-use crate::protocol::agreed::HeightSettings;
+use crate::protocol::agreed::height::HeightSettings;
 use crate::protocol::neighbors::Neighbors;
 use crate::protocol::run::Run;
+use crate::protocol::training::projected::estimator::pacer::{Pacer, Turn};
+use crate::protocol::training::projected::estimator::subspace::pacing::Pieces;
 use crate::subspace::job::Assignment;
 use crate::subspace::projected_gradient::Gradient;
 
@@ -59,7 +59,14 @@ impl Pacer for BlackBoxPacer {
         Ok(self.pieces.next(turn.held.run, left))
     }
 
-    fn note_piece(&mut self, run: &Run, _: &Assignment, _: bool, began: Time, now: Time) -> Option<Time> {
+    fn note_piece(
+        &mut self,
+        run: &Run,
+        _: &Assignment,
+        _: bool,
+        began: Time,
+        now: Time,
+    ) -> Option<Time> {
         self.pieces.note(run, began, now)
     }
 
@@ -82,7 +89,8 @@ impl Pacer for BlackBoxPacer {
             Some(wait) if wait.round == place.round => wait.until,
             _ => {
                 let limit_s = (WAIT_PART * self.round_s(held.run).unwrap_or(0.0)).max(WAIT_MIN_S);
-                (neighbors.round_trip_s() / 2.0 < limit_s).then(|| now + Time::from_secs_f64(limit_s))
+                (neighbors.round_trip_s() / 2.0 < limit_s)
+                    .then(|| now + Time::from_secs_f64(limit_s))
             }
         };
         let is_waiting =

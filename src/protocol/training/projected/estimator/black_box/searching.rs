@@ -6,9 +6,9 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use crate::protocol::training::projected::records::{Held, HeldRound};
 use crate::base::id::{Origin, Round, Slot};
 use crate::model::params::{COEFFICIENT_LOG2, doubles};
+use crate::protocol::training::projected::records::{Held, HeldRound};
 use crate::run::manifest::Manifest;
 use crate::spsa::update::RoundUpdate;
 use crate::subspace::black_box::{Domain, Findings, Pair, Search, Start, noise};
@@ -35,7 +35,11 @@ impl Searches {
     }
 
     /// The search after this number of rounds. `None` if these are not closed, or forgotten.
-    pub(crate) fn after(&self, Held { run, deciding, .. }: Held<'_>, rounds: u64) -> Option<Arc<Search>> {
+    pub(crate) fn after(
+        &self,
+        Held { run, deciding, .. }: Held<'_>,
+        rounds: u64,
+    ) -> Option<Arc<Search>> {
         let Some(last) = rounds.checked_sub(1) else { return Some(Arc::clone(&self.first)) };
         let height = run.rules.height_of(last);
         match deciding.state().outcome(height) {

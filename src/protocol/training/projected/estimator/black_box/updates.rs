@@ -3,17 +3,19 @@
 use std::ops::Range;
 
 use super::searching::Searches;
-use crate::protocol::training::projected::estimator::interface::{Concluded, Found, OCTAVES, Record, Search, Updater, Weighing};
-use crate::protocol::training::projected::estimator::subspace::slots::{self, Slots, Stepping};
-use crate::protocol::training::projected::height::DecidedHeight;
-use crate::protocol::training::projected::records::{Held, HeldRound};
 use crate::aggregation::RoundRecords;
 use crate::base::id::{Origin, Slot};
-use crate::protocol::agreed::HeightSettings;
+use crate::protocol::agreed::height::HeightSettings;
 use crate::protocol::agreed::projected::EstimatorOutcome;
 use crate::protocol::decided::decision::Update;
 use crate::protocol::decided::timeline::Coefficients;
 use crate::protocol::run::Run;
+use crate::protocol::training::projected::estimator::interface::{
+    Concluded, Found, OCTAVES, Record, Search, Updater, Weighing,
+};
+use crate::protocol::training::projected::estimator::subspace::slots::{self, Slots, Stepping};
+use crate::protocol::training::projected::height::DecidedHeight;
+use crate::protocol::training::projected::records::{Held, HeldRound};
 use crate::run::manifest::Manifest;
 use crate::spsa::update::RoundUpdate;
 use crate::subspace::audit::Sample;
@@ -77,7 +79,11 @@ impl Updater for BlackBoxUpdater {
         self.slots.update(round, weighing)
     }
 
-    fn clipped(&self, round: HeldRound<'_>, compared: Option<&RoundRecords>) -> Option<Vec<Record>> {
+    fn clipped(
+        &self,
+        round: HeldRound<'_>,
+        compared: Option<&RoundRecords>,
+    ) -> Option<Vec<Record>> {
         Some(slots::clipped(&round.run.rules.manifest, compared?))
     }
 

@@ -10,14 +10,15 @@
 //! With private rows, that time is the one without a cache. A member with few rows soon has all their hidden states, and
 //! is then a hundred times as fast as an equal machine with many rows.
 
-use crate::protocol::training::projected::estimator::pacer::Place;
-use crate::protocol::training::projected::records::weightless;
 use crate::base::id::Origin;
 use crate::base::time::Time;
+use crate::protocol::config::EDGE_RATE_MAX;
 use crate::protocol::deciding::Deciding;
+use crate::protocol::limits::{LAG_ROUNDS, OPEN_HEIGHTS};
 use crate::protocol::method::Context;
 use crate::protocol::run::Run;
-use crate::protocol::{EDGE_RATE_MAX, LAG_ROUNDS, OPEN_HEIGHTS};
+use crate::protocol::training::projected::estimator::pacer::Place;
+use crate::protocol::training::projected::records::weightless;
 use crate::run::manifest::DataMode;
 use crate::spsa::worker::Prober;
 
@@ -94,7 +95,8 @@ impl Awaiting {
         let Some(newest) = open.last() else { return };
         let has_worked = |origin: &Origin| state.has_worked_lately(*origin);
         let answering = neighbors.keeping_up(run, deciding.certified(), now);
-        let mut members: Vec<Origin> = (0..newest.roster_len as u16).map(Origin).filter(has_worked).collect();
+        let mut members: Vec<Origin> =
+            (0..newest.roster_len as u16).map(Origin).filter(has_worked).collect();
         members.extend(open.iter().flat_map(|settings| &settings.active));
         members.extend(answering.chain([&run.me]).filter_map(|id| deciding.origin(id)));
         members.sort_unstable();
@@ -108,7 +110,14 @@ impl Awaiting {
     }
 
     /// Follows the members and the times. This node waits `clock_wait_s` for its clock in a round.
-    pub(crate) fn observe(&mut self, node: Context<'_>, prober: &Prober, clock_wait_s: f64, place: Place, now: Time) {
+    pub(crate) fn observe(
+        &mut self,
+        node: Context<'_>,
+        prober: &Prober,
+        clock_wait_s: f64,
+        place: Place,
+        now: Time,
+    ) {
         let Context { run, deciding, neighbors, .. } = node;
         if self.certified != Some(deciding.certified()) {
             self.list(node, now);
@@ -131,15 +140,19 @@ impl Awaiting {
         let distances = distances.filter(|(id, _)| deciding.origin(id).is_some_and(is_awaited));
         let distances: Vec<_> = distances.map(|(_, distance_s)| distance_s).collect();
         self.has_new_link = distances.contains(&None);
-        self.farthest_s =
-            distances.into_iter().flatten().fold(0.0, f64::max).min(DISTANCE_MAX_S);
+        self.farthest_s = distances.into_iter().flatten().fold(0.0, f64::max).min(DISTANCE_MAX_S);
     }
 
     /// Whether the oldest open round lacks a record for which it may wait.
     ///
     /// A distant node gets rounds in bursts. It still measures in each of them, as long as it would need
     /// less than a round trip to catch up. So it waits for itself, also with public rows.
-    pub(crate) fn awaits_record(&self, Context { run, deciding, .. }: Context<'_>, prober: &Prober, place: Place) -> bool {
+    pub(crate) fn awaits_record(
+        &self,
+        Context { run, deciding, .. }: Context<'_>,
+        prober: &Prober,
+        place: Place,
+    ) -> bool {
         let manifest = &run.rules.manifest;
         let round = place.closed;
         let is_private = manifest.data_mode == DataMode::Private;

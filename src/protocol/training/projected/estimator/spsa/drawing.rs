@@ -3,9 +3,9 @@
 //! A member outside the committee sends nothing, and counts as present until it misses a turn. One that was away
 //! sends records unasked. They have no weight, but it can be drawn again.
 
-use crate::protocol::training::projected::records::Records;
 use crate::base::id::{Origin, RunId};
-use crate::protocol::run_state::RunState;
+use crate::protocol::run_state::state::RunState;
+use crate::protocol::training::projected::records::Records;
 use crate::run::manifest::{DataMode, Manifest};
 use crate::spsa::committee::{self, Committee};
 

@@ -9,14 +9,16 @@ pub(in crate::protocol) mod updates;
 use std::ops::Range;
 use std::sync::Arc;
 
-use crate::protocol::training::projected::estimator::interface::{Estimator, Plan, Planning, Survey, Updater};
-use crate::protocol::training::projected::estimator::pacer::Pacer;
-use crate::protocol::training::projected::height::DecidedHeight;
 use crate::base::id::{NodeId, Origin};
 use crate::protocol::agreed::projected::EstimatorSettings;
 use crate::protocol::rules::Shape;
 use crate::protocol::run::Run;
-use crate::protocol::run_state::RunState;
+use crate::protocol::run_state::state::RunState;
+use crate::protocol::training::projected::estimator::interface::{
+    Estimator, Plan, Planning, Survey, Updater,
+};
+use crate::protocol::training::projected::estimator::pacer::Pacer;
+use crate::protocol::training::projected::height::DecidedHeight;
 use crate::run::guard;
 use crate::run::manifest::Manifest;
 use crate::spsa::costly::{self, Progress};
@@ -51,7 +53,9 @@ impl Estimator for Spsa {
         let fixed = manifest.spsa.filter(|spsa| spsa.fixed).map_or(0, |spsa| spsa.probes);
         let round_bytes = u64::from(fixed) * manifest.founders.count() as u64;
         Shape {
-            height_bytes: usual.height_bytes.max(u64::from(manifest.rounds_per_height) * round_bytes),
+            height_bytes: usual
+                .height_bytes
+                .max(u64::from(manifest.rounds_per_height) * round_bytes),
             history_patience: HISTORY_PATIENCE,
             ..usual
         }

@@ -1,15 +1,17 @@
 //! When a node of SPSA probes: on its Poisson clock, and only while its records come in time.
 
 use super::awaiting::{Awaiting, own_next_round};
-use crate::protocol::training::projected::estimator::pacer::{HalfRound, Pacer, Place, RoundWait, Turn};
 use crate::base::clock::PoissonClock;
 use crate::base::id::Origin;
 use crate::base::time::Time;
-use crate::protocol::agreed::HeightSettings;
+use crate::protocol::agreed::height::HeightSettings;
 use crate::protocol::deciding::Deciding;
 use crate::protocol::method::Context;
 use crate::protocol::neighbors::Neighbors;
 use crate::protocol::run::Run;
+use crate::protocol::training::projected::estimator::pacer::{
+    HalfRound, Pacer, Place, RoundWait, Turn,
+};
 use crate::spsa::keeping_up::{KeepingUp, Lateness};
 use crate::spsa::size::LinkTimes;
 use crate::spsa::worker::Prober;

@@ -3,17 +3,19 @@
 use std::ops::Range;
 
 use super::drawing;
-use crate::protocol::training::projected::estimator::interface::{Concluded, Found, OCTAVES, Record, Updater, Weighing};
-use crate::protocol::training::projected::height::DecidedHeight;
-use crate::protocol::training::projected::records::{Held, HeldRound};
-use crate::protocol::training::projected::report::ReportLayout;
 use crate::aggregation::RoundRecords;
 use crate::aggregation::quorum::Duty;
 use crate::base::id::{Origin, Round, Slot};
-use crate::protocol::agreed::HeightSettings;
+use crate::protocol::agreed::height::HeightSettings;
 use crate::protocol::agreed::projected::EstimatorOutcome;
 use crate::protocol::decided::decision::{BlockRound, Update};
 use crate::protocol::run::Run;
+use crate::protocol::training::projected::estimator::interface::{
+    Concluded, Found, OCTAVES, Record, Updater, Weighing,
+};
+use crate::protocol::training::projected::height::DecidedHeight;
+use crate::protocol::training::projected::records::{Held, HeldRound};
+use crate::protocol::training::projected::report::ReportLayout;
 use crate::spsa::aggregation::{SizeLimit, Values};
 use crate::spsa::deal::Deal;
 use crate::spsa::lb8::{self, Histogram};

@@ -10,12 +10,14 @@ pub(in crate::protocol) mod slots;
 
 use std::ops::Range;
 
-use crate::protocol::training::projected::estimator::interface::{Estimator, Plan, Planning, Survey, Updater};
-use crate::protocol::training::projected::estimator::pacer::Pacer;
-use crate::protocol::training::projected::height::DecidedHeight;
 use crate::base::id::Origin;
 use crate::protocol::agreed::projected::EstimatorSettings;
 use crate::protocol::run::Run;
+use crate::protocol::training::projected::estimator::interface::{
+    Estimator, Plan, Planning, Survey, Updater,
+};
+use crate::protocol::training::projected::estimator::pacer::Pacer;
+use crate::protocol::training::projected::height::DecidedHeight;
 use crate::run::guard;
 use crate::run::manifest::Manifest;
 use crate::subspace::learning_rate::{self, Path};

@@ -1,12 +1,14 @@
 //! When a node of the subspace method measures, and how long a round of local steps waits.
 
-use crate::protocol::training::projected::estimator::pacer::{HalfRound, Pacer, Place, RoundWait, Turn};
 use crate::base::clock::PoissonClock;
 use crate::base::time::Time;
-use crate::protocol::agreed::HeightSettings;
+use crate::protocol::agreed::height::HeightSettings;
 use crate::protocol::method::Context;
 use crate::protocol::neighbors::Neighbors;
 use crate::protocol::run::Run;
+use crate::protocol::training::projected::estimator::pacer::{
+    HalfRound, Pacer, Place, RoundWait, Turn,
+};
 use crate::subspace::job::Assignment;
 use crate::subspace::pace;
 use crate::subspace::projected_gradient::Gradient;
@@ -166,7 +168,13 @@ impl Pacer for SubspacePacer {
     }
 
     /// A round of local steps waits for nearly all quotas, but only for a *grace time*.
-    fn round_wait(&self, node: Context<'_>, place: Place, round: HalfRound<'_>, now: Time) -> RoundWait {
+    fn round_wait(
+        &self,
+        node: Context<'_>,
+        place: Place,
+        round: HalfRound<'_>,
+        now: Time,
+    ) -> RoundWait {
         if self.paths.is_none() || round.has_nearly_all {
             return RoundWait::Over;
         }

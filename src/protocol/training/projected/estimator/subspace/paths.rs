@@ -4,15 +4,17 @@
 use std::ops::Range;
 
 use super::slots::{self, Slots, Stepping};
-use crate::protocol::training::projected::estimator::interface::{Concluded, Found, OCTAVES, Record, Updater, Weighing};
+use crate::aggregation::RoundRecords;
+use crate::base::id::{Origin, Slot};
+use crate::protocol::agreed::height::HeightSettings;
+use crate::protocol::agreed::projected::EstimatorOutcome;
+use crate::protocol::run::Run;
+use crate::protocol::training::projected::estimator::interface::{
+    Concluded, Found, OCTAVES, Record, Updater, Weighing,
+};
 use crate::protocol::training::projected::height::DecidedHeight;
 use crate::protocol::training::projected::records::{Held, HeldRound, Records};
 use crate::protocol::training::projected::report::ReportLayout;
-use crate::aggregation::RoundRecords;
-use crate::base::id::{Origin, Slot};
-use crate::protocol::agreed::HeightSettings;
-use crate::protocol::agreed::projected::EstimatorOutcome;
-use crate::protocol::run::Run;
 use crate::spsa::update::RoundUpdate;
 use crate::subspace::job::{Assignment, LocalPath};
 use crate::subspace::outcome::SubspaceOutcome;
@@ -42,7 +44,10 @@ impl Stepping for Paths {
 
 /// The part of the usual path that each origin's values stand for. A path with fewer steps than
 /// usual counts only as far as it led. Drawn out, it would overshoot wherever the loss is curved.
-pub(in crate::protocol) fn path_factors(round: HeldRound<'_>, of_probes: fn(HeldRound<'_>) -> f64) -> Vec<f64> {
+pub(in crate::protocol) fn path_factors(
+    round: HeldRound<'_>,
+    of_probes: fn(HeldRound<'_>) -> f64,
+) -> Vec<f64> {
     if !round.run.rules.manifest.has_local_steps() {
         return Vec::new();
     }
@@ -63,8 +68,8 @@ fn probe_weight(HeldRound { run, records, within, .. }: HeldRound<'_>) -> f64 {
     let is_probing = |origin| records.gradient(origin) == Some(Gradient::Probe);
     let probes = records.parts(within).filter(|(origin, _)| is_probing(*origin));
     let probed: usize = probes.map(|(_, part)| part.len()).sum();
-    let steps =
-        PROBED_STEPS * f64::from(run.rules.manifest.subspace.slots_per_round) / probed.max(1) as f64;
+    let steps = PROBED_STEPS * f64::from(run.rules.manifest.subspace.slots_per_round)
+        / probed.max(1) as f64;
     (steps.max(1.0) / f64::from(records.settings.projected().pace().usual)).min(1.0)
 }
 
@@ -102,7 +107,11 @@ impl Updater for SubspaceUpdater {
         self.slots.update(round, weighing)
     }
 
-    fn clipped(&self, round: HeldRound<'_>, compared: Option<&RoundRecords>) -> Option<Vec<Record>> {
+    fn clipped(
+        &self,
+        round: HeldRound<'_>,
+        compared: Option<&RoundRecords>,
+    ) -> Option<Vec<Record>> {
         Some(slots::clipped(&round.run.rules.manifest, compared?))
     }
 

@@ -5,14 +5,14 @@ use std::collections::BTreeMap;
 use std::ops::Range;
 use std::sync::Arc;
 
-use crate::protocol::training::projected::estimator::interface::{Planning, Record, Weighing};
-use crate::protocol::training::projected::height::DecidedHeight;
-use crate::protocol::training::projected::records::{HeldRound, Records};
 use crate::aggregation::{RoundRecords, Rule};
 use crate::base::id::{Origin, Round, Slot};
-use crate::protocol::agreed::HeightSettings;
+use crate::protocol::agreed::height::HeightSettings;
 use crate::protocol::decided::decision::{ByOrigin, SlotRound, Update};
 use crate::protocol::run::Run;
+use crate::protocol::training::projected::estimator::interface::{Planning, Record, Weighing};
+use crate::protocol::training::projected::height::DecidedHeight;
+use crate::protocol::training::projected::records::HeldRound;
 use crate::run::manifest::Manifest;
 use crate::spsa::lb8;
 use crate::spsa::update::RoundUpdate;
@@ -34,7 +34,11 @@ pub(in crate::protocol) fn least_len(planning: &Planning<'_>) -> usize {
 }
 
 /// The length of an assignment: so many `copies` of a member's share, and at least `least` slots.
-pub(in crate::protocol) fn assignment_len(planning: &Planning<'_>, copies: usize, least: usize) -> usize {
+pub(in crate::protocol) fn assignment_len(
+    planning: &Planning<'_>,
+    copies: usize,
+    least: usize,
+) -> usize {
     let manifest = planning.manifest;
     let len = manifest.assignment_len(planning.fillers) * copies;
     len.max(least).min(manifest.subspace.slots_per_round as usize)
@@ -47,7 +51,11 @@ pub(in crate::protocol) trait Stepping: Send + Sync {
 
     /// How loud a member may be.
     fn clipping(&self, manifest: &Manifest, _: &HeightSettings) -> Clipping {
-        if manifest.subspace.overrides.is_unclipped { Clipping::Unclipped } else { Clipping::ToMedian }
+        if manifest.subspace.overrides.is_unclipped {
+            Clipping::Unclipped
+        } else {
+            Clipping::ToMedian
+        }
     }
 
     /// The factor of each origin's values. A missing one is 1.
@@ -77,7 +85,8 @@ impl Slots {
             let manifest = &run.rules.manifest;
             let HeightSettings { roster_len, ref active, .. } = *settings;
             let dealing = Dealing::of(manifest);
-            let deal = || SlotOrder::new(dealing, &manifest.draws(), Round(round), roster_len, active);
+            let deal =
+                || SlotOrder::new(dealing, &manifest.draws(), Round(round), roster_len, active);
             match &run.cache {
                 Some(cache) => cache.lock().slot_order(round, roster_len, active, deal),
                 None => Arc::new(deal()),
@@ -112,7 +121,11 @@ impl Slots {
     }
 
     /// Those values by slot.
-    pub(crate) fn values(&mut self, round: HeldRound<'_>, counts: impl Fn(Origin) -> bool) -> RoundRecords {
+    pub(crate) fn values(
+        &mut self,
+        round: HeldRound<'_>,
+        counts: impl Fn(Origin) -> bool,
+    ) -> RoundRecords {
         let assignments = self.assignments(round, counts);
         assignments.by_slot(self.order(round.run, round.records.settings, round.round)).into()
     }
@@ -174,7 +187,10 @@ pub(in crate::protocol) fn clipped(manifest: &Manifest, compared: &RoundRecords)
 }
 
 /// The exponent of the scale that suits those values of a height that `tell` about it.
-pub(in crate::protocol) fn scale_exponent(height: &DecidedHeight<'_>, tell: fn(&f64) -> bool) -> Option<i32> {
+pub(in crate::protocol) fn scale_exponent(
+    height: &DecidedHeight<'_>,
+    tell: fn(&f64) -> bool,
+) -> Option<i32> {
     let records = height.records;
     let mut magnitudes = Vec::new();
     for within in 0..records.settings.limits.rounds {
