@@ -42,8 +42,15 @@ impl Manifest {
 }
 
 impl Fit {
-    /// These numbers without those that only the judge of protocol 21 reads.
-    pub(super) fn without_retired(self) -> Fit {
+    /// Whether a number is set that only the judge of protocol 21 reads.
+    pub(super) fn has_retired(&self) -> bool {
+        let usual = Fit::default();
+        self.fragment_trust != usual.fragment_trust
+            || self.returning_cosine != usual.returning_cosine
+    }
+
+    /// These numbers without the retired ones.
+    fn without_retired(self) -> Fit {
         let Fit { fragment_trust, returning_cosine, .. } = Fit::default();
         Fit { fragment_trust, returning_cosine, ..self }
     }
