@@ -1,4 +1,4 @@
-//! What released programs have written opens with this one, and their unfinished runs go on.
+//! What released programs have written opens with this one. [`super::upgrade`] lets their runs go on.
 //!
 //! `fixtures/released/36c5655` has the folders of two nodes, which were killed after 12 of 50 heights. That program made
 //! them with `init --data rows.csv --model softmax --rounds 400 --slots-per-round 8 --rounds-per-height 8 --members 2`.
@@ -66,21 +66,19 @@
 //! `--topology` with a ring of `n1` to `n4` instead of `--members`. `loss` is a run of the library
 //! with own and held-out rows.
 
-use std::collections::BTreeMap;
 use std::fs::Permissions;
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 
 use rumormill::run::manifest::PROTOCOL_VERSION;
 use rumormill_node::config::run_file::RunFile;
-use serde_json::Value;
 
-use crate::network::daemon::{address, agree_after, certified};
-use crate::support::{Home, Running, number, shared, usually};
+use crate::network::daemon::certified;
+use crate::support::{Home, Running, number, usually};
 
-const FLAGS: &str = "--json --no-mdns --no-page --timeout 110 --listen 127.0.0.1:0";
+pub(super) const FLAGS: &str = "--json --no-mdns --no-page --timeout 110 --listen 127.0.0.1:0";
 
-fn fixture(path: &str) -> PathBuf {
+pub(super) fn fixture(path: &str) -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("../tests/fixtures/released").join(path)
 }
 
@@ -89,7 +87,7 @@ pub(crate) fn released(path: &str) -> Home {
     copy_of(&fixture(path))
 }
 
-fn copy_of(folder: &Path) -> Home {
+pub(super) fn copy_of(folder: &Path) -> Home {
     fn copy(from: &Path, to: &Path) {
         std::fs::create_dir_all(to).unwrap();
         for entry in std::fs::read_dir(from).unwrap().map(Result::unwrap) {
@@ -156,151 +154,6 @@ fn an_old_log_has_the_same_history_and_the_same_model() {
     }
 }
 
-/// Starts all nodes of a fixture's run, with these last words.
-fn start_all(home: &Home, words: &str) -> Vec<Running> {
-    let mut running = Vec::new();
-    let mut peers = String::new();
-    for name in nodes(home) {
-        let line = format!("node {FLAGS} --run {name}/run.toml --data-dir {name}{peers}{words}");
-        let node = Running::start(&mut home.command(&line));
-        peers += &format!(" --peer {}", address(&node));
-        running.push(node);
-    }
-    running
-}
-
-/// Finishes a fixture's run. Returns the last line of a node.
-fn finish(path: &str, script: &str) -> Value {
-    let has_end = !["0.4.0/script", "0.5.0/script"].contains(&path);
-    let home = released(path);
-    last_line(start_all(&home, script), has_end)
-}
-
-/// Waits until these nodes have ended with one model.
-fn last_line(running: Vec<Running>, has_end: bool) -> Value {
-    let ended = Vec::from_iter(running.into_iter().map(Running::end));
-    for own in &ended {
-        assert!(own.code == 0 && own.json()["certified"] == has_end, "{own:#?}");
-        assert_eq!(own.json()["state_hash"], ended[0].json()["state_hash"]);
-    }
-    ended[0].json()
-}
-
-#[test]
-#[ignore = "longer: takes a minute"]
-fn an_unfinished_old_run_goes_on_to_its_end() {
-    // A run with validation rows may end early.
-    for (path, rounds) in [
-        ("36c5655", 400..=400),
-        ("0.2.0", 22..=226),
-        ("0.3.0/sparse", 60..=60),
-        ("0.3.0/rows", 60..=60),
-        ("0.3.0/subspace", 60..=60),
-        ("0.4.0/sparse", 10..=120),
-        ("0.4.0/subspace", 20..=600),
-        ("4d73954/spsa", 120..=120),
-        ("4d73954/rows", 60..=60),
-        ("0.5.0/sparse", 10..=120),
-    ] {
-        let home = released(path);
-        // Nodes that stay cannot leave a slow one behind.
-        let running = start_all(&home, " --stay --log debug");
-        for node in &running {
-            node.wait_for("the run is finished");
-        }
-        for node in &running {
-            node.signal("INT");
-        }
-        let line = last_line(running, true);
-        assert!(rounds.contains(&line["round"].as_u64().unwrap()), "{path}: {line}");
-        assert!(number(&line["accuracy"]) > 0.55, "{path}: {line}");
-        usually(number(&line["accuracy"]) > 0.75);
-    }
-}
-
-#[test]
-#[ignore = "data: needs the reference data"]
-fn the_unfinished_runs_of_0_4_0_verify_and_go_on() {
-    verify_and_go_on(&shared("released/4d73954"), &["rows", "script", "sparse", "spsa"]);
-}
-
-#[test]
-#[ignore = "data: needs the reference data"]
-fn the_unfinished_runs_of_0_5_0_verify_and_go_on() {
-    verify_and_go_on(&shared("released/dae79ac"), &["box", "rows", "script", "sparse", "spsa"]);
-}
-
-#[test]
-#[ignore = "data: needs the reference data"]
-fn the_unfinished_runs_of_0_6_0_verify_and_go_on() {
-    verify_and_go_on(&shared("released/037d562"), &["box", "rows", "script", "sparse", "spsa"]);
-}
-
-#[test]
-#[ignore = "data: needs the reference data"]
-fn the_unfinished_runs_of_0_7_0_verify_and_go_on() {
-    let runs = ["box", "head", "rows", "script", "sparse", "spsa"];
-    verify_and_go_on(&shared("released/25a68e1"), &runs);
-}
-
-#[test]
-fn small_unfinished_runs_of_0_5_0_verify_and_go_on() {
-    verify_and_go_on(&fixture("dae79ac"), &["rows", "spsa"]);
-}
-
-#[test]
-#[ignore = "tools: needs Python"]
-fn small_unfinished_runs_of_0_6_0_verify_and_go_on() {
-    verify_and_go_on(&fixture("0.6.0"), &["box", "script"]);
-}
-
-#[test]
-fn a_small_unfinished_run_of_spsa_from_0_6_0_verifies_and_goes_on() {
-    verify_and_go_on(&fixture("037d562"), &["spsa"]);
-}
-
-#[test]
-fn small_unfinished_runs_of_spsa_from_0_7_0_verify_and_go_on() {
-    verify_and_go_on(&fixture("0.7.0"), &["spsa"]);
-    verify_and_go_on(&fixture("25a68e1"), &["rows"]);
-}
-
-#[test]
-fn small_unfinished_runs_of_spsa_from_0_8_0_verify_and_go_on() {
-    verify_and_go_on(&fixture("0.8.0"), &["rows", "spsa"]);
-}
-
-/// Each of these endless runs must have the history that its release has computed, and go on for
-/// some heights.
-fn verify_and_go_on(release: &Path, names: &[&str]) {
-    let expected = std::fs::read_to_string(release.join("expected.txt")).unwrap();
-    let mut runs = BTreeMap::<&str, Vec<(&str, &str)>>::new();
-    for (path, lines) in expected.split("## ").filter_map(|node| node.split_once('\n')) {
-        let (run, node) = path.split_once('/').unwrap();
-        runs.entry(run).or_default().push((node, lines));
-    }
-    assert_eq!(Vec::from_iter(runs.keys().copied()), names);
-    for (run, nodes) in runs {
-        let (home, mut running, mut peers) =
-            (copy_of(&release.join(run)), Vec::new(), String::new());
-        for (name, lines) in &nodes {
-            let said = home.run(&format!("verify {name}"), 0).stdout;
-            assert!(said.contains(lines), "{run}/{name}: {said}");
-            let own = match run {
-                "rows" => format!(" --data {}.csv", &name[1..]),
-                "script" => " -- python3 client.py 0.02".into(),
-                "box" => " -- python3 bowl.py".into(),
-                _ => String::new(),
-            };
-            let line = format!("node {FLAGS} --log debug --data-dir {name}{peers}{own}");
-            running.push(Running::start(&mut home.command(&line)));
-            peers += &format!(" --peer {}", address(running.last().unwrap()));
-        }
-        let before: u64 = nodes[0].1.split_whitespace().nth(1).unwrap().parse().unwrap();
-        agree_after(&running, before + 3);
-    }
-}
-
 /// A new run has the newest rules, whichever release has made the model with which it begins.
 #[test]
 #[ignore = "processes: needs Python, and takes long"]
@@ -353,42 +206,4 @@ fn a_continued_run_keeps_validation_rows_and_time_limit_or_says_so() {
     assert_eq!((new.validation_rows, new.time_limit_ms), (old.validation_rows, old.time_limit_ms));
     let said = home.run("continue --data-dir a --rounds 40 --out short.toml", 0).stderr;
     assert!(said.contains("validation rows") && said.contains("limit of 8 min"), "{said}");
-}
-
-/// The fixture's script fails at any line that program protocol 2 did not have.
-#[test]
-#[ignore = "tools: needs Python"]
-fn an_old_script_finishes_its_run_and_starts_a_new_one() {
-    let line = finish("0.3.0/script", " -- python3 client.py 0");
-    assert_eq!(line["round"], 30, "{line}");
-    assert!(number(&line["loss"]) < 1e-3, "{line}");
-    let new = "local --nodes 2 --no-page --max-steps 150 -- python3 client.py 0";
-    let said = released("0.3.0/script").run(new, 0).stdout;
-    assert_eq!(said, "step 150: y = 3.0 x + 1.0, 7.0\n");
-}
-
-/// The fixture's script fails at any line that program protocol 3 did not have.
-#[test]
-#[ignore = "tools: needs Python"]
-fn a_script_of_protocol_3_finishes_its_run_and_starts_a_new_one() {
-    for path in ["0.4.0/script", "0.5.0/script"] {
-        let line = finish(path, " -- python3 client.py 0.001");
-        assert!(number(&line["loss"]) < 1e-3, "{line}");
-    }
-    let new = "local --nodes 2 --no-page -- python3 client.py 0";
-    assert_eq!(released("0.4.0/script").run(new, 0).stdout, "y = 3.0 x + 1.0, 7.0\n");
-}
-
-#[test]
-#[ignore = "tools: needs Python"]
-fn an_old_black_box_finishes_its_run() {
-    let line = finish("0.5.0/black-box", " -- python3 pig.py");
-    assert!(line["round"].as_u64() > Some(40), "{line}");
-}
-
-/// Newer regressions begin with other weights. A node refuses a run whose base model it cannot rebuild.
-#[test]
-fn an_old_regression_keeps_its_base_model() {
-    let line = "node --json --no-mdns --no-page --listen 127.0.0.1:0 --data-dir a";
-    assert_eq!(released("0.2.0/regression").run(line, 0).json()["round"], 8);
 }

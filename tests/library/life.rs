@@ -200,19 +200,36 @@ fn a_ticket_has_the_announced_address_and_leads_through_a_relay() {
 
 /// The nodes listen on other ports now, so the friend needs a new ticket.
 #[test]
-fn an_unfinished_run_of_0_7_0_goes_on() {
+fn an_unfinished_run_of_0_7_0_goes_on_when_its_voter_is_back() {
     let home = crate::compatibility::released::released("0.7.0/loss");
+    let open = |name| Run::open(home.path(name)).unwrap().unwrap();
+    let start = async |run, name| {
+        let builder = Node::builder(run, Regression::new()).listen("127.0.0.1:0");
+        builder.data_dir(home.path(name)).start().await
+    };
     within_patience(async {
-        let run = Run::open(home.path("a")).unwrap().unwrap();
-        let creator =
-            Node::builder(run, Regression::new()).listen("127.0.0.1:0").start().await.unwrap();
-        let before = creator.progress().await.unwrap();
-        assert!(before.round > 0 && before.members == 2, "{before:?}");
-        assert!(!Run::open(home.path("b")).unwrap().unwrap().is_creator());
-        let builder = on_loopback(join(&creator).await, Regression::new());
-        let friend = builder.data_dir(home.path("b")).start().await.unwrap();
-        reach_round(&friend, before.round + 40).await;
+        let other = Node::builder(open("a"), Regression { inputs: 1, ..Regression::new() });
+        let refused = other.listen("127.0.0.1:0").start().await;
+        assert!(matches!(refused, Err(rumormill_node::Error::OtherLoss { .. })), "{refused:?}");
+        let creator = start(open("a"), "a").await.unwrap();
+        let [first, second] = [join(&creator).await, join(&creator).await];
+        drop(creator);
+
+        assert!(!open("b").is_creator());
+        let friend = start(first, "b").await.unwrap();
+        let waits_for = friend.progress().await.unwrap().waits_for.unwrap();
+        assert!(waits_for.contains("these voters must update"), "{waits_for}");
+        let weights = friend.weights().await.unwrap();
+        assert!(weights.iter().any(|weight| *weight != 0.0));
+        assert_eq!(friend.stop().await.unwrap(), weights);
+
+        let friend = start(second, "b").await.unwrap();
+        let creator = start(open("a"), "a").await.unwrap();
+        reach_round(&friend, 40).await;
         assert_eq!(friend.progress().await.unwrap().members, 2);
+        assert!(open("a").is_creator() && !open("b").is_creator());
+        friend.stop().await.unwrap();
+        drop(creator);
     });
 }
 

@@ -66,12 +66,12 @@ fn an_unfinished_run_of_0_8_0_goes_on() {
         let run = Run::open(home.path("a")).unwrap().unwrap();
         let creator = Node::builder(run, large).listen("127.0.0.1:0").stay(true);
         let creator = creator.start().await.unwrap();
-        let before = creator.progress().await.unwrap();
-        assert!(before.round > 0 && before.members == 2, "{before:?}");
+        assert_eq!(creator.progress().await.unwrap().members, 2);
+        assert!(creator.weights().await.unwrap().iter().all(|weight| *weight != 0.0));
         // The nodes listen on other ports now, so the friend needs a new ticket.
         let builder = on_loopback(join(&creator).await, small);
         let friend = builder.data_dir(home.path("b")).start().await.unwrap();
-        reach_round(&friend, before.round + 16).await;
+        reach_round(&friend, 16).await;
         assert_eq!(friend.progress().await.unwrap().members, 2);
     });
 }

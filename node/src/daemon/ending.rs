@@ -25,8 +25,8 @@ const CLOSE_WAIT: Duration = Duration::from_secs(3);
 const LINK_WAIT: Duration = Duration::from_secs(3);
 
 /// The shortest and the longest time for which a node of a finished run looks for a successor.
-/// The first is for mDNS and for a dial that has to be repeated, and the second for addresses at
-/// which nothing answers. Both are guesses.
+/// The first is for mDNS and for members that dial this node, and the second for addresses at which
+/// nothing answers. Both are guesses.
 const LOOK_MIN: Duration = Duration::from_secs(5);
 const LOOK_MAX: Duration = Duration::from_secs(20);
 
@@ -37,7 +37,7 @@ impl Daemon {
         if self.life.stay || !self.protocol.is_finished() {
             return false;
         }
-        let is_following = self.sync.is_following() || self.sync.next.is_some();
+        let is_following = self.sync.means_to_follow() || self.sync.next.is_some();
         if is_following || (was_finished && self.looks_for_successor()) {
             return false;
         }
@@ -59,8 +59,9 @@ impl Daemon {
             return false;
         }
         age < LOOK_MIN
-            || self.network.has_first_dials()
+            || self.network.has_early_dials()
             || !self.network.connected_within(LINK_WAIT).all(|peer| self.network.is_connected(peer))
+            || self.peers.awaits_a_member(&self.protocol, &self.network)
             || self.peers.awaits_a_manifest(&self.protocol)
     }
 

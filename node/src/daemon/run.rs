@@ -56,6 +56,8 @@ impl Daemon {
         self.throttle()?;
         self.revoke().unwrap_or_else(|error| warn!("{error:#}"));
         self.feed(Input::Wake)?;
+        // A finished node must not exit before it has dialed the members that it knows.
+        self.peers.seek_again(&self.protocol, &mut self.network);
         let ending = loop {
             if self.may_exit(was_finished) {
                 break Ending::Certified;

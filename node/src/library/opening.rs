@@ -80,6 +80,7 @@ impl Opening {
         }
         locks.push((directory, lock));
         let holdings = Holdings { _run_key: run_key, _locks: locks, _unnamed: unnamed };
+        let daemon = Box::pin(daemon.run());
         Ok(Running { daemon, handle, peer_id, model, objective, stays, holdings })
     }
 }

@@ -4,13 +4,13 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use libp2p::PeerId;
+use libp2p::futures::future::BoxFuture;
 use rumormill::run::failure::Failure;
 use tokio::sync::{oneshot, watch};
 
 use super::blocking::typed;
 use super::folder::UnnamedFolder;
 use super::node::Outcome;
-use crate::daemon::Daemon;
 use crate::daemon::compute::FinalModel;
 use crate::daemon::error::DaemonError;
 use crate::daemon::report::api::Handle;
@@ -26,7 +26,8 @@ const OTHER_HISTORY: &str = "other members have another history of this run, mos
 
 /// A daemon, and what its task needs.
 pub(super) struct Running {
-    pub(super) daemon: Daemon,
+    /// Its run is boxed, because a daemon is too large to be moved about on a small stack.
+    pub(super) daemon: BoxFuture<'static, Result<NodeEnd, DaemonError>>,
     pub(super) handle: Handle,
     pub(super) peer_id: PeerId,
     /// The trainer sends the final model.
@@ -56,7 +57,7 @@ impl Running {
             }
             model
         };
-        let (end, model) = tokio::join!(daemon.run(), model);
+        let (end, model) = tokio::join!(daemon, model);
         drop(holdings);
         outcome.send_replace(Some(last_outcome(end, model, &objective)));
     }

@@ -165,7 +165,7 @@ impl NodeBuilder {
             Some(waiting) => {
                 let (controls, handle) = Controls::new();
                 let peer_id = waiting.peer_id();
-                (peer_id, handle, Task::spawn(controls.run(*waiting, opening, outcome_sender)))
+                (peer_id, handle, Task::spawn(controls.run(waiting, opening, outcome_sender)))
             }
             None => {
                 let running = opening.open()?;

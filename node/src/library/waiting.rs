@@ -32,7 +32,7 @@ impl Controls {
     /// Runs the node to its end.
     pub(super) async fn run(
         mut self,
-        waiting: Waiting,
+        waiting: Box<Waiting>,
         mut opening: Opening,
         outcome: watch::Sender<Option<Outcome>>,
     ) {
@@ -53,14 +53,14 @@ impl Controls {
         match running {
             Ok(running) => {
                 let daemon = running.handle.clone();
-                tokio::join!(running.run(outcome), self.pass_on(daemon));
+                tokio::join!(Box::pin(running.run(outcome)), self.pass_on(daemon));
             }
             Err(error) => drop(outcome.send_replace(Some(Err(error)))),
         }
     }
 
     /// Returns the node in the successor, or `None` if the caller has stopped it.
-    async fn wait(&mut self, waiting: Waiting, weights: &[f32]) -> Result<Option<Launch>> {
+    async fn wait(&mut self, waiting: Box<Waiting>, weights: &[f32]) -> Result<Option<Launch>> {
         let mut upgraded = Box::pin(waiting.run(&self.progress));
         loop {
             tokio::select! {

@@ -281,9 +281,9 @@ impl Network {
         self.redial.awaits_somebody()
     }
 
-    /// Whether a wanted peer or address has neither answered nor failed yet.
-    pub fn has_first_dials(&self) -> bool {
-        self.redial.has_first_dials()
+    /// Whether a wanted peer or address has neither answered nor failed twice yet.
+    pub fn has_early_dials(&self) -> bool {
+        self.redial.has_early_dials()
     }
 
     /// Peers whose connection is younger than this. Their links may not be up yet.

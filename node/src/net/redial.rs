@@ -192,10 +192,11 @@ impl Redial {
         !addresses.is_empty()
     }
 
-    /// Whether the first dial of a target is still to come or under way.
-    pub(super) fn has_first_dials(&self) -> bool {
+    /// Whether one of a target's first two dials is still to come or under way. The first one can
+    /// fail because the peer dials at the same moment.
+    pub(super) fn has_early_dials(&self) -> bool {
         let is_connected = |wanted: &Wanted| matches!(wanted.state, DialState::Connected { .. });
-        self.wanted.values().any(|wanted| wanted.attempts == 0 && !is_connected(wanted))
+        self.wanted.values().any(|wanted| wanted.attempts < 2 && !is_connected(wanted))
     }
 
     /// The time of the next dial.

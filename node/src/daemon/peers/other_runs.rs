@@ -14,7 +14,7 @@ use crate::daemon::peers::graph::may_link;
 use crate::daemon::peers::state::{OTHERS_MAX, Peers};
 use crate::daemon::sync::StateSync;
 use crate::net::{Network, RequestId};
-use crate::storage::identity::{name_of, peer_of};
+use crate::storage::identity::{name_of, node_of, peer_of};
 
 /// How long a link to a node of another run stays open. The other node refuses only after it has this node's hello, and
 /// closing at once could overtake the hello.
@@ -39,6 +39,14 @@ impl Peers {
     pub(crate) fn ask_without_link(&mut self, network: &mut Network, node: NodeId) {
         self.door.inquiries.remove(&node);
         self.ask_which_run(network, node);
+    }
+
+    /// Whether a member has a connection that has not reached the daemon as a link yet.
+    pub(crate) fn awaits_a_member(&self, protocol: &Protocol, network: &Network) -> bool {
+        let connections = network.connected_within(Duration::MAX);
+        let nodes = connections.filter(|peer| !self.foreign.contains(peer)).filter_map(node_of);
+        let mut members = nodes.filter(|node| protocol.state().roster().origin(node).is_some());
+        members.any(|member| !self.connected.contains(&member))
     }
 
     /// Whether a connected peer has not said yet in which run it takes part.

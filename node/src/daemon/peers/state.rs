@@ -85,7 +85,7 @@ pub(crate) struct Peers {
     /// Nodes of other runs. This node does not look for them.
     pub(crate) other_runs: BTreeSet<NodeId>,
     /// Peers that exchange nothing with this node: relays, other versions and other programs.
-    foreign: BTreeSet<PeerId>,
+    pub(super) foreign: BTreeSet<PeerId>,
     /// Nodes of other runs whose links are still open, and when these links are closed.
     pub(crate) refused: BTreeMap<NodeId, Instant>,
     /// Peers that were found and then dialed.

@@ -79,6 +79,8 @@ pub(crate) struct StateSync {
     pub(crate) has_cleared_line: bool,
     /// The run that this node follows, and the download of its base model.
     pub(super) following: Option<(Manifest, Fetch)>,
+    /// When that download has failed last.
+    pub(super) following_failed_at: Option<Instant>,
     pub(crate) next: Option<Arc<Next>>,
     /// Digests of models after certified heights, from the trainer.
     pub(crate) digests: mpsc::Receiver<Named>,
@@ -117,6 +119,7 @@ impl StateSync {
             slots_at_fetch: 0,
             has_cleared_line: false,
             following: None,
+            following_failed_at: None,
             next: None,
             digests,
             named,

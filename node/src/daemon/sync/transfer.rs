@@ -1,7 +1,7 @@
 //! Checkpoints and history on their way: what this node downloads, and what it reads for others.
 
 use std::sync::Arc;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use libp2p::PeerId;
 use rumormill::base::id::{Height, NodeId};
@@ -116,9 +116,11 @@ impl StateSync {
         }
     }
 
-    /// Whether the base model of a run that continues this one is on its way.
-    pub(crate) fn is_following(&self) -> bool {
+    /// Whether the base model of a run that continues this one is on its way, or will be asked for
+    /// again.
+    pub(crate) fn means_to_follow(&self) -> bool {
         self.following.is_some()
+            || self.following_failed_at.is_some_and(|at| at.elapsed() < FOLLOW_AGAIN_WAIT)
     }
 
     /// Handles a piece of the base model of the run that this node follows.
@@ -132,6 +134,7 @@ impl StateSync {
         let (manifest, fetch) = self.following.take_if(|_| taken != Fetching::Open)?;
         if taken == Fetching::Failed {
             // The node asks again when it meets the peer again.
+            self.following_failed_at = Some(Instant::now());
             warn!("{} does not send the base model of its run", name_of(&fetch.from));
             return Some(Failed::Base(fetch.from));
         }
@@ -233,6 +236,9 @@ fn take(
     }
     Some(progress)
 }
+
+/// The time in which a node meets a successor again after a download has failed. A guess.
+const FOLLOW_AGAIN_WAIT: Duration = Duration::from_secs(30);
 
 /// Number of models that a late node fetches before it measures, unless its line is too slow.
 const FETCHES_USUAL_MAX: u32 = 2;

@@ -4,12 +4,14 @@ use std::sync::Arc;
 
 use anyhow::{Result, ensure};
 use rumormill::base::id::Height;
-use rumormill::model::objective::Split;
+use rumormill::model::objective::{Evaluation, Split};
 use rumormill::model::params::State;
 use rumormill::protocol::message::Part;
+use rumormill::run::continuation::Continuation;
 
 use super::graph_name::identity_as;
 use super::open::LoadedNode;
+use crate::config::run_file::RunFile;
 use crate::daemon::sync::download;
 use crate::error::Error;
 use crate::loss::{Loss, LossObjective};
@@ -97,10 +99,24 @@ impl NodeBuilder {
         };
         plan.file.node.inputs = plan.file.node.inputs.with_whole_paths();
         if plan.file.run.has_own_rows() {
-            prepared.set_baseline(&prepared.evaluate_base(Split::Sample)?);
+            prepared.set_baseline(&evaluate_first_model(&plan.file, &prepared)?);
         }
         Ok(LoadedNode { plan, prepared, settings, identity, distrust_log, lock })
     }
+}
+
+/// Evaluates the model with which the training began. That is the base model, except in the
+/// successor of a built-in model: on a few rows, chance decides which of two trained models is better.
+fn evaluate_first_model(file: &RunFile, prepared: &Prepared) -> Result<Evaluation> {
+    let is_successor = file.run.continues.is_some_and(|from| from != Continuation::OF_FILE);
+    if !is_successor || !prepared.spec.is_built_in() {
+        return prepared.evaluate_base(Split::Sample);
+    }
+    let mut untrained = file.clone();
+    untrained.node.inputs.base = None;
+    let mut first = prepared.clone();
+    (_, first.task.base) = untrained.model(&prepared.dataset)?;
+    first.evaluate_base(Split::Sample)
 }
 
 /// Loads the data and the model that the run file names, and tells the user what was found in them.
