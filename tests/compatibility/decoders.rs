@@ -108,7 +108,7 @@ fn the_samples_are_of_every_kind() {
         ("backed", |e| matches!(e, Entry::Backed { .. })),
         ("said", |e| matches!(e, Entry::Broadcast { .. })),
         ("heard", |e| matches!(e, Entry::Heard { .. })),
-        ("certified", |e| matches!(e, Entry::Certified(_))),
+        ("certified", |e| matches!(e, Entry::Decided(..))),
     ] {
         assert!(entries.iter().any(is), "no {kind}");
     }

@@ -469,7 +469,7 @@ impl Pair {
                     unreachable!("learning rate and length are fixed")
                 }
                 Output::Skip { from, .. } => self.handle(node, Input::SyncFailed { from }),
-                Output::Record(Entry::Certified(height)) => {
+                Output::Record(Entry::Decided(height, _)) => {
                     self.history[node].truncate(height.height as usize);
                     self.history[node].push(height);
                 }

@@ -520,7 +520,7 @@ fn run(manifest: &Manifest) -> Trained {
                 }
                 Output::Record(entry) if to == ids[0] => {
                     trained.entries.push(codec::encode(&entry));
-                    if let Entry::Certified(height) = entry {
+                    if let Entry::Decided(height, _) = entry {
                         history.push(height);
                     }
                 }

@@ -42,7 +42,7 @@ pub(in crate::protocol) fn conclude(
     // Who has worked, and what the audits have found.
     let quotas = quotas(records);
     let present = rules.estimator.presence(height, &quotas);
-    let audits = audits(height, held);
+    let audits = audits(rules, height, held);
 
     // The estimator and the defense each conclude their own part.
     let mut digested = Vec::new();
@@ -113,14 +113,18 @@ fn quotas(records: Records<'_>) -> Vec<u32> {
 }
 
 /// What the audits have found that members report in a height.
-fn audits(height: &DecidedHeight<'_>, Held { deciding, .. }: Held<'_>) -> Vec<Sample> {
+fn audits(
+    rules: ProjectedRules,
+    height: &DecidedHeight<'_>,
+    Held { deciding, .. }: Held<'_>,
+) -> Vec<Sample> {
     if height.manifest.subspace.audit_permille == 0 {
         return Vec::new();
     }
     let audited = height.records.settings.height.checked_sub(AUDIT_LAG).and_then(|audited| {
         Some((deciding.certified_digest(audited)?, Records::of(deciding, audited, None)?))
     });
-    audited.map(|audited| verdicts::samples(height, audited)).unwrap_or_default()
+    audited.map(|audited| verdicts::samples(rules.estimator, height, audited)).unwrap_or_default()
 }
 
 /// Follows the medians of the losses and times that members have reported.

@@ -2,7 +2,7 @@
 //!
 //! Two values say what kind of run it is, and [`rules_of`] chooses them once. The `estimator` says
 //! what is measured and how records become an update: SPSA, the subspace method, or a black box.
-//! The `defense` says whose records count. No other file asks which ones they are.
+//! The `defense` says whose records count. The other files only call them.
 //!
 //! | | |
 //! |---|---|
@@ -11,7 +11,8 @@
 //! | `rounds`, `applied` | what closed rounds add to the model |
 //! | `conclusion` | what all nodes conclude from a decided height |
 //! | `records`, `height`, `report` | what they conclude it from |
-//! | `references`, `attendance`, `verdicts` | its parts: who is on duty, and what audits have found |
+//! | `own` | this node's records that are not signed yet, and its audits |
+//! | `references`, `attendance`, `verdicts`, `strictness` | who is on duty, and what audits find |
 
 mod applied;
 mod attendance;

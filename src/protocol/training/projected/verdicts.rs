@@ -1,5 +1,6 @@
 //! Who is excluded or suspected after the audits ([`crate::subspace::audit`]).
 
+use super::estimator::interface::Estimator;
 use super::height::DecidedHeight;
 use super::records::Records;
 use super::strictness::{Strictness, Tolerant};
@@ -33,6 +34,7 @@ pub(in crate::protocol) fn repeated(gradient: Gradient) -> usize {
 
 /// What the audits found that the `records` of a decided height report.
 pub(in crate::protocol) fn samples(
+    estimator: &dyn Estimator,
     height: &DecidedHeight<'_>,
     (digest, audited): Audited<'_>,
 ) -> Vec<Sample> {
@@ -78,7 +80,7 @@ pub(in crate::protocol) fn samples(
             let Some(mut records) = audited.select(origin, within, &positions[..count]) else {
                 continue;
             };
-            if rules.manifest.is_black_box() {
+            if estimator.has_draws() {
                 // Two draws agree, but their correlation would be zero.
                 let draws = records.iter_mut().zip(own).filter(|(a, b)| (**a, **b) == (0, 0));
                 draws.for_each(|(record, _)| *record = lb8::ABSTAIN);

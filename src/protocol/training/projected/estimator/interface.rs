@@ -69,6 +69,11 @@ pub(in crate::protocol) trait Estimator: Debug + Send + Sync {
         lb8::encode(gradient, exponent)
     }
 
+    /// Whether a byte of zero is a usual result. Audits cannot rely on correlations then.
+    fn has_draws(&self) -> bool {
+        false
+    }
+
     /// The steps for which a member is credited in a round. `probes` are the places of that
     /// round's among those that have counted in the height.
     fn steps(&self, height: &DecidedHeight<'_>, member: Origin, probes: Range<usize>) -> u16;

@@ -156,7 +156,7 @@ impl ProjectedTraining {
         let repeated: Vec<u8> = repeated.take(records.len()).collect();
         let before = &mut work.bytes[*start..][..repeated.len()];
         // Of the two models, the one of the records fits better.
-        let is_exact = run.rules.manifest.is_black_box() && *records == repeated;
+        let is_exact = self.rules.estimator.has_draws() && *records == repeated;
         if is_exact || audit::fit(records, &repeated) > audit::fit(records, before) {
             before.copy_from_slice(&repeated);
         }

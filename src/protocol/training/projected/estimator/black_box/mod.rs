@@ -56,6 +56,10 @@ impl Estimator for BlackBox {
         black_box::byte(gradient, exponent)
     }
 
+    fn has_draws(&self) -> bool {
+        true
+    }
+
     /// The steps of a black box are its calls.
     fn steps(&self, _: &DecidedHeight<'_>, _: Origin, probes: Range<usize>) -> u16 {
         2 * probes.len().min(1 << 14) as u16
