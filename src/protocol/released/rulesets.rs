@@ -94,7 +94,7 @@ impl Manifest {
         }
         require!(!self.lacks_spsa(), "spsa", "is missing: rumormill init --method spsa writes it");
         require!(
-            self.sparse.as_ref().is_none_or(|sparse| sparse.fit == sparse.fit.without_retired()),
+            self.sparse.as_ref().is_none_or(|sparse| !sparse.fit.has_retired()),
             "sparse.fit",
             "has fragment_trust or returning_cosine, which no longer exist: leave them out"
         );
