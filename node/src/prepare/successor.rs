@@ -123,7 +123,7 @@ fn loaded(predecessor: &Predecessor) -> Result<Prepared> {
 /// Says in which members, rules and limits a run differs from the `old` one that it continues.
 pub(crate) fn tell_changes(old: &Manifest, new: &Manifest) {
     if let Some(graph) = &old.graph {
-        successor_graph::tell_changes(graph, new.graph.as_ref());
+        successor_graph::tell_changes(graph, new);
     }
     if let (Some(faulty), None) = (old.faulty, new.faulty) {
         say!(

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use anyhow::Result;
 use rumormill::base::id::NodeId;
 use rumormill::data::listed;
-use rumormill::run::manifest::{Graph, MethodKind, RATE_MIN, Rates};
+use rumormill::run::manifest::{Founders, Graph, Manifest, MethodKind, RATE_MIN, Rates};
 use rumormill_topology::rate::RateScheme;
 use rumormill_topology::{Attributes, TopologyBuilder};
 
@@ -84,9 +84,9 @@ fn connected_edges(old: &Graph, left_out: &BTreeSet<usize>) -> Vec<(u8, u8, f32)
     rest.edges
 }
 
-/// Says which hosts of the `old` graph the successor has, and which edges are new.
-pub(super) fn tell_changes(old: &Graph, new: Option<&Graph>) {
-    let Some(new) = new else {
+/// Says which hosts of the `old` graph the `successor` has, and which edges are new.
+pub(super) fn tell_changes(old: &Graph, successor: &Manifest) {
+    let Some(new) = &successor.graph else {
         return say!(
             "only one host of the graph is left, so the new run has no graph, and others can join it with a ticket"
         );
@@ -94,10 +94,13 @@ pub(super) fn tell_changes(old: &Graph, new: Option<&Graph>) {
     let missing = old.names.iter().filter(|name| !new.names.contains(name));
     let missing: Vec<String> = missing.map(|name| inline(name)).collect();
     let hosts: Vec<String> = new.names.iter().map(|name| inline(name)).collect();
-    say!(
-        "the new run keeps the graph, and starts when these hosts are there: {}",
-        hosts.join(", ")
-    );
+    let hosts = hosts.join(", ");
+    match successor.founders {
+        Founders::Members(_) => say!("the new run keeps the graph, with these hosts: {hosts}"),
+        Founders::Minimum(_) => {
+            say!("the new run keeps the graph, and starts when these hosts are there: {hosts}");
+        }
+    }
     if !missing.is_empty() {
         say!("these hosts are left out, and cannot join it later: {}", missing.join(", "));
     }

@@ -78,6 +78,17 @@ impl OldRun {
         Successor::of(before).ok()
     }
 
+    /// Fails if this node has no part in the `next` run.
+    pub(super) fn check_member_of(&self, next: &Manifest) -> Result<()> {
+        let me = Identity::load(&self.plan.directory.join(FILE_NAME))?.node_id();
+        ensure!(
+            !next.is_upgrade() || next.earlier_members.contains(&me),
+            "this node has left its run of an earlier release, or was excluded from it, so it has no part in the successor; \
+             ask the run's creator for a ticket, and join with a new --data-dir"
+        );
+        Ok(())
+    }
+
     /// Saves a successor that this node has derived, and returns the node in it.
     pub(super) fn enter(&self, next: &Successor, certificate: &[Statement]) -> Result<Launch> {
         let Successor { manifest, base } = next;
@@ -104,12 +115,7 @@ impl OldRun {
         write_base: impl FnOnce(&Path) -> Result<()>,
     ) -> Result<Launch> {
         let directory = &self.plan.directory;
-        let me = Identity::load(&directory.join(FILE_NAME))?.node_id();
-        ensure!(
-            !next.is_upgrade() || next.earlier_members.contains(&me),
-            "this node has left its run of an earlier release, or was excluded from it, so it has no part in the successor; \
-             ask the run's creator for a ticket, and join with a new --data-dir"
-        );
+        self.check_member_of(next)?;
         if !directory.join("run.toml").exists() {
             // No node has started here, and a successor's folder needs its predecessor's file.
             write_atomically(&directory.join("run.toml"), self.file.render()?)?;

@@ -13,7 +13,7 @@ use rumormill::base::id::NodeId;
 use rumormill::base::keys::{Keys, Scheme};
 use rumormill::data::listed;
 use rumormill::protocol::message::{Request, Response};
-use rumormill::run::continuation::Succession;
+use rumormill::run::continuation::{Continuation, Succession};
 use rumormill::run::manifest::Manifest;
 use tokio::sync::watch;
 use tokio::task::spawn_blocking;
@@ -147,6 +147,7 @@ impl Waiting {
                 break plan;
             }
             if let Some((host, next)) = search.running_successor() {
+                search.old.check_member_of(&next)?;
                 let mut visit = Visit::over(network, search.me, Some(host));
                 let entered = search.enter_fetched(&mut visit, next).await;
                 network = visit.into_network();
@@ -247,8 +248,23 @@ impl Search {
         self.peers.iter().find_map(|(peer, theirs)| {
             let theirs = theirs.as_ref()?;
             let is_chosen = decided.is_some_and(|run| run == theirs.run_id());
-            (is_chosen || self.is_signed(theirs)).then(|| (*peer, theirs.clone()))
+            let is_followed = is_chosen || self.is_run_by_voters(theirs) || self.is_signed(theirs);
+            is_followed.then(|| (*peer, theirs.clone()))
         })
+    }
+
+    /// Whether so many of this node's voters take part in this upgrade that one of them is honest.
+    /// A node that has missed a change of the voters cannot check the certificate.
+    fn is_run_by_voters(&self, theirs: &Manifest) -> bool {
+        let ours = &self.old.plan.file.run;
+        let is_later =
+            |from: Continuation| from.height > self.height() && from.run == ours.run_id();
+        if !theirs.is_upgrade() || !theirs.continues.is_some_and(is_later) {
+            return false;
+        }
+        let voters = self.voting.agreement().voters();
+        let runs = voters.iter().filter_map(|voter| self.peers.get(&peer_of(*voter)?)?.as_ref());
+        runs.filter(|run| *run == theirs).count() > ours.faulty_of(voters.len())
     }
 
     /// Whether the run's creator goes on in this run, and this node can follow without a loss.
