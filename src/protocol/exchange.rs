@@ -275,7 +275,9 @@ impl Protocol {
                     self.neighbors.note_records();
                     self.neighbors.note_author(&self.run, &self.deciding, origin, now);
                 }
-
+                if self.deciding.origin(&from) == Some(origin) {
+                    self.neighbors.note_own_segment(from, height);
+                }
                 self.neighbors.note_held(from, height, origin, members, len);
                 if is_equivocation {
                     self.on_equivocation(height, origin, now, out);

@@ -32,7 +32,6 @@ const TINY_PARAMETERS: u64 = 100;
 /// without it: they are so short that a slower start loses more than the noise does.
 ///
 /// A loss is curved in at most as many directions as it has parameters, so a tiny model has their number as its rank.
-/// Released runs do not know that number.
 pub(crate) fn damping(manifest: &Manifest, slots: usize) -> f64 {
     let rank = match manifest.subspace.parameters {
         parameters @ 1..TINY_PARAMETERS => parameters as f64,

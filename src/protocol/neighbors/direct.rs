@@ -13,6 +13,7 @@ use crate::protocol::deciding::Deciding;
 use crate::protocol::message::Frame;
 use crate::protocol::output::Output;
 use crate::protocol::run::Run;
+use crate::protocol::run_state::state::RECENT_HEIGHTS;
 
 impl Neighbors {
     /// Tells the neighbors at each height if this node has a link to every member, and at once if
@@ -90,11 +91,26 @@ impl Neighbors {
         }
     }
 
+    /// Notes that a neighbor has sent a segment of its own.
+    pub(in crate::protocol) fn note_own_segment(&mut self, peer: NodeId, height: u64) {
+        let last = &mut self.link_mut(peer).news.own_segment_at;
+        *last = Some(height).max(*last);
+    }
+
+    /// Whether a neighbor has worked lately, but only others have brought its segments.
+    fn withholds(&self, deciding: &Deciding, member: Origin, id: &NodeId) -> bool {
+        let first = deciding.certified().saturating_sub(RECENT_HEIGHTS as u64);
+        let has_sent = self.all[id].news.own_segment_at.is_some_and(|height| height >= first);
+        deciding.state().has_worked_lately(member) && !has_sent
+    }
+
     fn hears_all_members(&self, run: &Run, deciding: &Deciding) -> bool {
         let state = deciding.state();
         let is_heard = |origin: Origin| {
             let id = state.roster().id(origin);
-            id.is_some_and(|id| *id == run.me || self.has_exchanged(id))
+            id.is_some_and(|id| {
+                *id == run.me || (self.has_exchanged(id) && !self.withholds(deciding, origin, id))
+            })
         };
         let Some(ledger) = deciding.ledger(deciding.certified()) else { return false };
         let origins = (0..ledger.roster_len() as u16).map(Origin);

@@ -98,6 +98,8 @@ pub(super) struct LinkNews {
     pub(super) said_certified: u64,
     /// The last height at which the neighbor has said that it hears every member directly.
     pub(super) direct_at: Option<u64>,
+    /// The last height in which the neighbor has sent a segment of its own.
+    pub(super) own_segment_at: Option<u64>,
 }
 
 /// How far the neighbor's history goes, and what this node asks of it.

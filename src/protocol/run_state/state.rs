@@ -14,7 +14,7 @@ use crate::protocol::agreed::height::HeightOutcome;
 use crate::protocol::decided::decision::Decision;
 
 /// The number of heights that [`RunState::has_worked_lately`] looks at.
-pub(super) const RECENT_HEIGHTS: usize = 4;
+pub(in crate::protocol) const RECENT_HEIGHTS: usize = 4;
 
 /// Everything that follows from the certified heights so far. It is equal at every node.
 ///
