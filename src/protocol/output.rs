@@ -169,10 +169,10 @@ pub enum Entry {
         /// The voters with their ballots.
         ballots: Vec<(Origin, Ballot)>,
     },
-    /// A certified height with its verdict. Only logs of format 05 have it.
+    /// A certified height with its verdict. Only logs of protocols 22 to 25 have it.
     Judged(StoredHeight),
-    /// A certified height of projected gradients, with what it has decided.
-    Decided(CertifiedBlock, Arc<Decision>),
+    /// A certified height, with what it has decided.
+    Decided(StoredHeight, Arc<Decision>),
     /// The point that a black box's search has reached. It comes before its height's
     /// [`Entry::Decided`]. It is as large as the model, so a log need keep only the last one.
     Point {
@@ -376,23 +376,12 @@ pub enum Event {
     },
 }
 
-impl From<StoredHeight> for Entry {
-    /// A height without a verdict has the bytes of log 04.
-    fn from(height: StoredHeight) -> Entry {
-        if height.verdict.is_empty() {
-            Entry::Certified(height.block)
-        } else {
-            Entry::Judged(height)
-        }
-    }
-}
-
 impl Entry {
     /// Its block, if it is a certified height.
     pub fn block(&self) -> Option<&CertifiedBlock> {
         match self {
             Entry::Certified(block)
-            | Entry::Decided(block, _)
+            | Entry::Decided(StoredHeight { block, .. }, _)
             | Entry::Judged(StoredHeight { block, .. }) => Some(block),
             _ => None,
         }
@@ -401,8 +390,8 @@ impl Entry {
     /// The certified height that it is, as neighbors get it. They derive its decision themselves.
     pub fn into_height(self) -> Option<StoredHeight> {
         match self {
-            Entry::Certified(block) | Entry::Decided(block, _) => Some(block.into()),
-            Entry::Judged(height) => Some(height),
+            Entry::Certified(block) => Some(block.into()),
+            Entry::Judged(height) | Entry::Decided(height, _) => Some(height),
             _ => None,
         }
     }

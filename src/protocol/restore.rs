@@ -44,9 +44,9 @@ impl Protocol {
                 self.restore_height(&block.into(), following, load, &mut effects)?
             }
             Entry::Judged(height) => self.restore_height(&height, following, load, &mut effects)?,
-            Entry::Decided(block, decision) => {
-                let height = block.height;
-                self.restore_height(&block.into(), following, load, &mut effects)?;
+            Entry::Decided(stored, decision) => {
+                let height = stored.block.height;
+                self.restore_height(&stored, following, load, &mut effects)?;
                 if self.state().last_decision() != Some(&decision) {
                     return Err(Offence::FalseHistory(format!(
                         "the decision on height {height} does not follow from its records"
@@ -103,7 +103,7 @@ impl Protocol {
             return refused(format!("records of height {height} are missing or damaged"));
         }
         self.commit(Time::ZERO, effects);
-        let is_other = |output: &Output| matches!(output, Output::Record(Entry::Judged(own)) if own.verdict != stored.verdict);
+        let is_other = |output: &Output| matches!(output, Output::Record(Entry::Decided(own, _)) if own.verdict != stored.verdict);
         match effects.iter().any(is_other) {
             true => {
                 refused(format!("the verdict on height {height} does not follow from its records"))

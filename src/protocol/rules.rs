@@ -3,7 +3,7 @@
 use std::fmt::Debug;
 use std::sync::Arc;
 
-use super::agreed::height::{HeightOutcome, HeightSettings, MethodSettings};
+use super::agreed::height::{Conclusion, HeightSettings, MethodSettings};
 use super::limits::SNAPSHOT_LEN_MAX;
 use super::run_state::state::RunState;
 use crate::base::id::{Height, Origin, RunId};
@@ -56,14 +56,15 @@ pub(super) trait MethodRules: Debug + Send + Sync {
         0
     }
 
-    /// The outcome in the stored verdict on a decided height. `None` if it does not fit the height.
+    /// The conclusion in the stored verdict on a decided height. `None` if it does not fit the height.
     fn read_verdict(
         &self,
         _: &Manifest,
+        _roster_len: usize,
         _: &HeightSettings,
         _: &Ledger,
         _: &[u8],
-    ) -> Option<HeightOutcome> {
+    ) -> Option<Conclusion> {
         None
     }
 

@@ -100,7 +100,7 @@ mod tests {
             for (at, height) in self.heights.iter().enumerate() {
                 let following = self.heights.get(at + 1).map(|next| &next.block);
                 let restored =
-                    node.restore(height.clone().into(), following, &load, &mut Vec::new());
+                    node.restore(Entry::Judged(height.clone()), following, &load, &mut Vec::new());
                 if restored.is_err() {
                     return (at, restored.err());
                 }

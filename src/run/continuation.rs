@@ -60,6 +60,19 @@ impl Manifest {
         self.tickets_of.is_some() && self.continues.is_some_and(|from| from.signature.is_none())
     }
 
+    /// Whether this is an upgrade of the same run as `ours`, from any height. Voters choose the
+    /// height, but only the run's key may change what members compute, or whom they admit.
+    pub fn is_upgrade_like(&self, ours: &Manifest) -> bool {
+        let old_run = |run: &Manifest| run.continues.map(|from| from.run);
+        self.is_upgrade()
+            && old_run(self) == old_run(ours)
+            && (self.key, &self.tickets_of, self.admission)
+                == (ours.key, &ours.tickets_of, ours.admission)
+            && (&self.code, &self.model, self.method) == (&ours.code, &ours.model, ours.method)
+            && (&self.data_hash, &self.schema, self.lab)
+                == (&ours.data_hash, &ours.schema, ours.lab)
+    }
+
     /// This manifest with the signature of the key of the run that it continues. Any later change
     /// voids the signature, so a former member cannot pass it on with settings of its own.
     pub fn signed_by(mut self, old_key: &Keys) -> Manifest {
@@ -115,6 +128,25 @@ impl TryFrom<String> for Continuation {
 mod tests {
     use super::*;
     use crate::run::manifest::Founders;
+
+    #[test]
+    fn voters_choose_the_height_of_an_upgrade_but_not_its_code_key_or_model() {
+        let at = |run, height| Manifest {
+            tickets_of: Some("tickets".into()),
+            continues: Some(Continuation::new(RunId([run; 32]), height)),
+            ..Manifest::template()
+        };
+        assert!(at(1, 9).is_upgrade_like(&at(1, 7)));
+        for other in [
+            at(2, 9),
+            Manifest { code: Some("other".into()), ..at(1, 9) },
+            Manifest { key: Some(NodeId([3; 32])), ..at(1, 9) },
+            Manifest { model: "other".into(), ..at(1, 9) },
+            Manifest { tickets_of: None, ..at(1, 9) },
+        ] {
+            assert!(!other.is_upgrade_like(&at(1, 7)), "{other:?}");
+        }
+    }
 
     #[test]
     fn members_follow_who_has_the_old_key_unless_they_are_beyond() {

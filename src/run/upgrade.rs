@@ -14,6 +14,10 @@
 //! so there is no second certificate. Any quorum has `f + 1` voters within one height of the newest
 //! certified one, so at most one height is lost. A Byzantine voter can delay the agreement for good,
 //! as it can in any protocol with a single vote.
+//!
+//! The last height may have changed the voters, so nodes can differ on who these are. Therefore
+//! every member signs, and each node counts only the statements of its own voters. Where the old
+//! and the new quorum may share nobody, a voter first hears its [`Witnesses`].
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -63,9 +67,17 @@ pub struct OldVoters {
     pub keys: Vec<NodeId>,
     /// The number of them that may be Byzantine.
     pub faulty: usize,
-    /// Whether a later height may have left a voter that decides without a quorum of these. This
-    /// node then votes only after it has heard all of them.
-    pub may_be_replaced: bool,
+    /// The members that must answer before this node votes.
+    pub witnesses: Witnesses,
+}
+
+/// Members that would know of a later height, in which others have taken the votes over.
+#[derive(Clone, Debug, Default)]
+pub struct Witnesses {
+    /// Their keys.
+    pub keys: Vec<NodeId>,
+    /// The number of them that must answer.
+    pub needed: usize,
 }
 
 impl OldVoters {
@@ -88,13 +100,16 @@ pub struct Agreement {
     keys: Keys,
     /// The successor of this node's last height.
     own: Choice,
+    /// Whether the voters that are unheard are taken to be gone.
+    has_waited: bool,
     statements: BTreeMap<(NodeId, Kind), Statement>,
 }
 
 impl Agreement {
-    /// Begins or resumes the agreement. A node that is not a voter only listens.
+    /// Begins or resumes the agreement.
     pub fn new(voters: OldVoters, keys: Keys, own: Choice, saved: &[Statement]) -> Agreement {
-        let mut agreement = Agreement { voters, keys, own, statements: BTreeMap::new() };
+        let statements = BTreeMap::new();
+        let mut agreement = Agreement { voters, keys, own, has_waited: false, statements };
         agreement.keep(saved);
         agreement.sign(Kind::Offer, own);
         agreement.advance();
@@ -109,12 +124,19 @@ impl Agreement {
         }
     }
 
+    /// Votes as if the unheard voters were gone. Call it after a long time without news, since nodes
+    /// that know different voters could split their votes by it.
+    pub fn stop_waiting(&mut self) {
+        self.has_waited = true;
+        self.advance();
+        self.has_waited = false;
+    }
+
     /// Whether this node should replay its log to the height before, for a second offer.
     pub fn needs_second_offer(&self) -> bool {
-        let heard = self.voters.keys.len() - self.unheard().len();
         self.may_sign(Kind::SecondOffer)
             && self.said(Kind::SecondOffer).is_none()
-            && heard >= self.voters.quorum()
+            && self.heard(&self.voters.keys) >= self.voters.quorum()
             && self.vouched().last().is_none_or(|highest| *highest < self.own)
     }
 
@@ -144,27 +166,61 @@ impl Agreement {
     /// The votes for the [decision](Agreement::decision). They convince any node with the same voters.
     pub fn certificate(&self) -> Vec<Statement> {
         let decision = self.decision();
-        self.of_kind(Kind::Vote).filter(|vote| Some(vote.choice) == decision).copied().collect()
+        let votes = self.statements.values().filter(|said| said.kind == Kind::Vote);
+        votes.filter(|vote| Some(vote.choice) == decision).copied().collect()
     }
 
-    /// The voters of which no statement has arrived.
+    /// The voters of which no statement has arrived, and the witnesses if too few have answered.
     pub fn unheard(&self) -> Vec<NodeId> {
-        let heard: BTreeSet<NodeId> = self.statements.keys().map(|(voter, _)| *voter).collect();
-        self.voters.keys.iter().filter(|voter| !heard.contains(voter)).copied().collect()
+        let OldVoters { keys, witnesses, .. } = &self.voters;
+        let awaited =
+            if self.lacks_witnesses() && keys.len() == 1 { &witnesses.keys } else { keys };
+        awaited.iter().filter(|member| self.offer_of(member).is_none()).copied().collect()
+    }
+
+    /// Whether too few witnesses have answered.
+    pub fn lacks_witnesses(&self) -> bool {
+        self.heard(&self.voters.witnesses.keys) < self.voters.witnesses.needed
+    }
+
+    /// A witness without a vote that has a later height. This node's log is then an old copy, and
+    /// the node does not vote.
+    pub fn witness_ahead(&self) -> Option<NodeId> {
+        let OldVoters { keys, witnesses, .. } = &self.voters;
+        let is_ahead = |member: &&NodeId| {
+            !keys.contains(member)
+                && self.offer_of(member).is_some_and(|choice| choice.height > self.own.height)
+        };
+        witnesses.keys.iter().find(is_ahead).copied()
+    }
+
+    /// The highest choice that a member has named.
+    fn offer_of(&self, member: &NodeId) -> Option<Choice> {
+        let said = self.statements.range((*member, Kind::Offer)..=(*member, Kind::Vote));
+        said.map(|(_, said)| said.choice).max()
+    }
+
+    /// The number of these members that have answered.
+    fn heard(&self, members: &[NodeId]) -> usize {
+        members.iter().filter(|member| self.offer_of(member).is_some()).count()
     }
 
     /// Keeps the valid statements that are new, or higher than the known ones.
     fn keep(&mut self, heard: &[Statement]) {
-        let of_voters = heard.iter().filter(|said| self.voters.keys.contains(&said.voter));
-        let checked = of_voters.take(KINDS * self.voters.keys.len());
+        let OldVoters { keys, witnesses, .. } = &self.voters;
+        let me = self.keys.id();
+        let known: BTreeSet<&NodeId> = keys.iter().chain(&witnesses.keys).chain([&me]).collect();
+        let checked = heard.iter().filter(|said| known.contains(&said.voter));
+        let checked = checked.take(KINDS * known.len());
         let valid: Vec<&Statement> = checked.filter(|said| self.is_signed(said)).collect();
-        let votes = supporters(valid.iter().copied().filter(|said| said.kind == Kind::Vote));
+        let is_vote = |said: &&Statement| said.kind == Kind::Vote && keys.contains(&said.voter);
+        let votes = supporters(valid.iter().copied().filter(is_vote));
         for said in valid {
             let is_news = match self.statements.get(&(said.voter, said.kind)) {
                 None => true,
                 // A Byzantine voter may have shown this node another vote than the certificate has.
                 Some(_) if said.kind == Kind::Vote => {
-                    votes[&said.choice].len() >= self.voters.quorum()
+                    votes.get(&said.choice).is_some_and(|all| all.len() >= self.voters.quorum())
                 }
                 Some(known) => known.choice < said.choice,
             };
@@ -193,7 +249,7 @@ impl Agreement {
     /// The preference, once a quorum shares it. If so many have voted otherwise that it cannot win,
     /// it is the highest of their choices that is vouched for.
     fn due_vote(&self) -> Option<Choice> {
-        if self.voters.may_be_replaced && !self.unheard().is_empty() {
+        if self.lacks_witnesses() || self.witness_ahead().is_some() {
             return None;
         }
         let preference = self.said(Kind::Preference)?;
@@ -204,16 +260,18 @@ impl Agreement {
             .map(|vote| vote.choice)
             .filter(|choice| *choice != preference)
             .collect();
-        if others.len() > self.voters.keys.len() - quorum {
+        let voters = &self.voters.keys;
+        let present = if self.has_waited { self.heard(voters) } else { voters.len() };
+        if others.len() > present.saturating_sub(quorum) {
             let vouched = self.vouched();
             return others.into_iter().filter(|choice| vouched.contains(choice)).max();
         }
-        (backing[&preference].len() >= quorum).then_some(preference)
+        (backing.get(&preference)?.len() >= quorum).then_some(preference)
     }
 
     /// The choices that an honest voter has offered, because more than `f` voters name them.
     fn vouched(&self) -> BTreeSet<Choice> {
-        let all = supporters(self.statements.values());
+        let all = supporters(self.of_voters());
         let vouched = all.into_iter().filter(|(_, voters)| voters.len() > self.voters.faulty);
         vouched.map(|(choice, _)| choice).collect()
     }
@@ -230,9 +288,7 @@ impl Agreement {
     }
 
     fn may_sign(&self, kind: Kind) -> bool {
-        self.voters.keys.contains(&self.keys.id())
-            && self.said(Kind::Vote).is_none()
-            && (kind != Kind::SecondOffer || self.own.height > 0)
+        self.said(Kind::Vote).is_none() && (kind != Kind::SecondOffer || self.own.height > 0)
     }
 
     /// The choice in this node's own statement of a kind.
@@ -241,7 +297,11 @@ impl Agreement {
     }
 
     fn of_kind(&self, kind: Kind) -> impl Iterator<Item = &Statement> {
-        self.statements.values().filter(move |said| said.kind == kind)
+        self.of_voters().filter(move |said| said.kind == kind)
+    }
+
+    fn of_voters(&self) -> impl Iterator<Item = &Statement> {
+        self.statements.values().filter(|said| self.voters.keys.contains(&said.voter))
     }
 }
 
@@ -260,19 +320,31 @@ fn supporters<'a>(
 mod tests {
     use super::*;
     use crate::base::sample::KeyedRng;
-    use crate::consensus::voters::faulty_of;
+    use crate::consensus::voters::{EARLY_VOTERS, faulty_of};
 
     fn choice(height: u64) -> Choice {
         Choice { height, run: RunId([height as u8; 32]) }
     }
 
-    fn voters(count: usize) -> OldVoters {
+    fn ids(members: &[usize]) -> Vec<NodeId> {
+        members.iter().map(|index| Keys::simulated(*index as u64).id()).collect()
+    }
+
+    fn voters_of(members: &[usize]) -> OldVoters {
         OldVoters {
             run: RunId([200; 32]),
-            keys: (0..count).map(|index| Keys::simulated(index as u64).id()).collect(),
-            faulty: faulty_of(count, None),
-            may_be_replaced: false,
+            keys: ids(members),
+            faulty: faulty_of(members.len(), None),
+            witnesses: Witnesses::default(),
         }
+    }
+
+    fn voters(count: usize) -> OldVoters {
+        voters_of(&(0..count).collect::<Vec<_>>())
+    }
+
+    fn awaiting(voters: OldVoters, witnesses: &[usize], needed: usize) -> OldVoters {
+        OldVoters { witnesses: Witnesses { keys: ids(witnesses), needed }, ..voters }
     }
 
     fn node(voters: &OldVoters, index: usize, height: u64, saved: &[Statement]) -> Agreement {
@@ -312,6 +384,15 @@ mod tests {
         }
     }
 
+    /// Like [`settle`], but the nodes also stop waiting for unheard voters.
+    fn settle_at_length(nodes: &mut [Agreement]) -> Vec<Option<u64>> {
+        settle(nodes);
+        for node in &mut *nodes {
+            node.stop_waiting();
+        }
+        settle(nodes)
+    }
+
     #[test]
     fn voters_agree_on_the_highest_height_that_an_honest_one_has() {
         // The number of voters, the heights of the nodes that are there, and their decision.
@@ -335,9 +416,86 @@ mod tests {
 
     #[test]
     fn a_voter_that_may_have_been_replaced_waits_for_all() {
-        let voters = OldVoters { may_be_replaced: true, ..voters(3) };
+        let voters = awaiting(voters(3), &[0, 1, 2], 3);
         assert_eq!(settle(&mut nodes(&voters, &[7, 7])), [None; 2]);
         assert_eq!(settle(&mut nodes(&voters, &[7, 7, 8])), [Some(8); 3]);
+    }
+
+    #[test]
+    fn a_voter_that_decides_alone_hears_a_witness_and_does_not_vote_on_an_old_copy() {
+        let decisions = |heights: &[u64]| {
+            let mut nodes = nodes(&voters(1), heights);
+            nodes[0] = node(&awaiting(voters(1), &[1, 2], 1), 0, heights[0], &[]);
+            settle(&mut nodes)
+        };
+        assert_eq!(decisions(&[7]), [None]);
+        assert_eq!(decisions(&[7, 5]), [Some(7); 2]);
+        assert_eq!(decisions(&[7, 8])[0], None);
+    }
+
+    /// Each node has the height before the change, or that after it. One of the old voters has the
+    /// latter, and those of a quorum have backed it.
+    #[test]
+    fn nodes_on_both_sides_of_a_change_of_voters_agree() {
+        const MEMBERS: [usize; 4] = [0, 1, 2, 3];
+        let changes: [(&[usize], &[usize]); 6] = [
+            (&[0], &[1]),
+            (&[0], &[0, 1, 2]),
+            (&[0], &MEMBERS),
+            (&[0, 1, 2], &[1]),
+            (&[0, 1, 2], &MEMBERS),
+            (&MEMBERS, &[1, 2, 3]),
+        ];
+        for seed in 0..3_000 {
+            let mut rng = KeyedRng::from_seed("test of changed voters", seed, 0);
+            let mut draw = |count: usize| rng.index(count as u32) as usize;
+            let (before, after) = changes[draw(changes.len())];
+            let first_ahead = before[draw(before.len())];
+            let mut nodes = Vec::new();
+            for index in MEMBERS {
+                let has_backed = before.len() == EARLY_VOTERS && index < 2;
+                nodes.push(if index == first_ahead || draw(2) == 0 {
+                    node(&voters_of(after), index, 8, &[])
+                } else if has_backed {
+                    node(&awaiting(voters_of(before), before, EARLY_VOTERS), index, 7, &[])
+                } else {
+                    node(&voters_of(before), index, 7, &[])
+                });
+            }
+            for _ in 0..draw(12) {
+                let said = nodes[draw(4)].statements();
+                nodes[draw(4)].hear(&said);
+            }
+            let decisions: BTreeSet<Option<u64>> =
+                settle_at_length(&mut nodes).into_iter().collect();
+            let is_one = decisions.len() == 1 && !decisions.contains(&None);
+            assert!(is_one, "seed {seed}: {before:?} to {after:?} gives {decisions:?}");
+        }
+    }
+
+    #[test]
+    fn early_votes_draw_the_others_if_a_voter_stays_away() {
+        for (count, early, late) in [(6, &[8, 7, 7, 7][..], 8), (7, &[8, 8, 7, 7, 7], 8)] {
+            let voters = voters(count);
+            let mut nodes = nodes(&voters, early);
+            // All prefer the lower height, but only the last two learn that, and vote.
+            let offers: Vec<Statement> = nodes.iter().flat_map(Agreement::statements).collect();
+            for node in &mut nodes {
+                node.hear(&offers);
+            }
+            let preferences: Vec<Statement> =
+                nodes.iter().flat_map(Agreement::statements).collect();
+            for node in nodes.iter_mut().rev().take(2) {
+                node.hear(&preferences);
+            }
+            nodes.push(node(&voters, early.len(), late, &[]));
+            let arrival = nodes[early.len()].statements();
+            for node in &mut nodes {
+                node.hear(&arrival);
+            }
+            assert_eq!(settle(&mut nodes), vec![None; count - 1]);
+            assert_eq!(settle_at_length(&mut nodes), vec![Some(7); count - 1]);
+        }
     }
 
     #[test]
@@ -353,13 +511,14 @@ mod tests {
         let other_run = OldVoters { run: RunId([201; 32]), ..voters.clone() };
         let vote = signed(&voters, 0, Kind::Vote, choice(7));
         let mut listener = node(&voters, 1, 7, &[]);
+        let before = listener.statements();
         listener.hear(&[
             signed(&voters, 2, Kind::Vote, choice(7)),
             signed(&other_run, 0, Kind::Vote, choice(7)),
             Statement { choice: choice(8), ..vote },
             Statement { kind: Kind::Vote, ..signed(&voters, 0, Kind::Offer, choice(7)) },
         ]);
-        assert_eq!(listener.statements(), []);
+        assert_eq!(listener.statements(), before);
         listener.hear(&[vote]);
         assert_eq!(listener.decision(), Some(choice(7)));
     }

@@ -76,15 +76,25 @@ impl SparseOutcome {
             group_log2: self.plan.group_log2,
             power_8: self.power_8(sparse),
             gain: self.gain,
-            block_clip: self.is_robust.then_some(sparse.fit.block_clip as f32),
+            block_clip: self.block_clip(sparse),
             references: self.references.into(),
-            buffer_octaves: (!self.is_robust).then_some(sparse.fit.buffer_octaves),
+            buffer_octaves: self.buffer_octaves(sparse),
             records: records.collect::<Option<_>>()?,
         })
     }
 
+    /// See [`Update::block_clip`].
+    pub(crate) fn block_clip(&self, sparse: &Sparse) -> Option<f32> {
+        self.is_robust.then_some(sparse.fit.block_clip as f32)
+    }
+
+    /// See [`Update::buffer_octaves`].
+    pub(crate) fn buffer_octaves(&self, sparse: &Sparse) -> Option<u16> {
+        (!self.is_robust).then_some(sparse.fit.buffer_octaves)
+    }
+
     /// The exponent `p` of this round's update, in eighths.
-    fn power_8(&self, sparse: &Sparse) -> u8 {
+    pub(crate) fn power_8(&self, sparse: &Sparse) -> u8 {
         let members = self.counted.iter().filter(|(_, _, weight)| weight.counts()).count();
         let doublings = members.max(2).next_power_of_two().ilog2() as u8;
         let most =

@@ -11,7 +11,7 @@
 use bincode::{Decode, Encode};
 use multiversion::multiversion;
 
-use super::buffers::add_median;
+use super::buffers::{self, add_median};
 use super::codec::{Block, Codec, Decoded, ROUNDER, dot};
 use super::fit::Fit;
 use super::fragment::Fragment;
@@ -144,6 +144,21 @@ impl Update {
             }
             own.map(add);
         });
+    }
+
+    /// Whether it can be [applied](Update::apply) to this model.
+    pub fn fits(&self, state: &State) -> bool {
+        if !self.fragment.is_plausible() || self.records.len() > SENDERS_MAX {
+            return false;
+        }
+        let sizes = state.layout().sizes();
+        let buffers = state.layout().dim().saturating_sub(sizes.iter().sum::<u64>() as usize);
+        let buffers_len = if self.fragment.is_last() { buffers::LEN * buffers } else { 0 };
+        let len = self.codec(&sizes).record_len() + buffers_len;
+        let fits = |(record, weight): &(Blob, Weight)| {
+            record.bytes().len() >= len && weight.share <= WHOLE_SHARE
+        };
+        self.records.iter().all(fits)
     }
 
     /// The norms of the records, in a model with tensors of these sizes.

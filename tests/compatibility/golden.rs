@@ -469,7 +469,8 @@ impl Pair {
                     unreachable!("learning rate and length are fixed")
                 }
                 Output::Skip { from, .. } => self.handle(node, Input::SyncFailed { from }),
-                Output::Record(Entry::Decided(height, _)) => {
+                Output::Record(Entry::Decided(stored, _)) => {
+                    let height = stored.block;
                     self.history[node].truncate(height.height as usize);
                     self.history[node].push(height);
                 }

@@ -345,9 +345,13 @@ fn members_at_different_heights_and_a_late_one_go_on_from_one_model() {
 }
 
 #[test]
-fn a_member_that_would_lose_two_heights_stays() {
+fn an_old_copy_decides_only_if_told_to_and_a_member_that_would_lose_two_heights_stays() {
     let run = OldRun::stopped_at("0.8.0/rows", &[4, 6]);
-    let ended = run.start("n2", &run.start_first(1, ""), "").end();
+    let running = run.start_first(2, "");
+    running[0].wait_for("n2 has later heights of this run, so this data directory is an old copy");
+    assert!(!run.home.path("n1/continued").exists());
+    drop(running);
+    let ended = run.start("n2", &run.start_first(1, " --alone"), "").end();
     let remedy = "`rumormill continue --data-dir n2` begins a new run from its own model";
     assert!(ended.code == 1 && ended.stderr.contains(remedy), "{ended:#?}");
     assert!(!run.home.path("n2/continued").exists());
@@ -357,7 +361,7 @@ fn a_member_that_would_lose_two_heights_stays() {
 #[test]
 fn a_vote_stands_after_a_restart_although_the_log_has_grown() {
     let mut run = OldRun::stopped_at("0.8.0/rows", &[5, 5]);
-    run.start("n1", &[], "").wait_for("goes on as run");
+    run.start("n1", &[], " --alone").wait_for("goes on as run");
     let voted = run.manifest("n1/continued");
     // The node was killed after its vote, and the old release has certified one more height.
     std::fs::remove_dir_all(run.home.path("n1/continued")).unwrap();
@@ -369,6 +373,53 @@ fn a_vote_stands_after_a_restart_although_the_log_has_grown() {
     agree_after(&running, 0);
     assert_eq!((run.check_successor(), run.manifest("n1/continued")), (5, voted));
     assert!(running[0].said(AHEAD));
+}
+
+/// In the last height of this run, the script of n5 has ended, and n6 has got its vote.
+fn before_a_hand_over_at(name: &str) -> OldRun {
+    let home = copy_of(&shared("released/4d73954/script"));
+    let directory = home.path(name);
+    let run = RunFile::read(&directory.join("run.toml")).unwrap().run.run_id();
+    let (entries, _) = log::read(&directory, run).unwrap();
+    let heights = entries.iter().filter(|logged| logged.entry.block().is_some()).count();
+    cut_log(&directory, heights - 1);
+    let _ = std::fs::remove_file(directory.join("checkpoint.safetensors"));
+    let mut run = OldRun::new(home);
+    run.verify();
+    run
+}
+
+#[test]
+#[ignore = "data: needs the reference data"]
+fn a_member_that_has_missed_getting_the_vote_agrees_with_the_one_that_gave_it() {
+    let run = before_a_hand_over_at("n6");
+    for node in &run.start_all(" -- python3 client.py 0.02") {
+        node.wait_for("goes on as run");
+    }
+    run.check_successor();
+}
+
+#[test]
+#[ignore = "data: needs the reference data"]
+fn a_voter_that_has_lost_its_hand_over_makes_no_second_successor() {
+    let run = before_a_hand_over_at("n5");
+    let script = " -- python3 client.py 0.02";
+    let running = vec![run.start("n5", &[], script)];
+    running[0].wait_for("its folder may be an old copy, so it waits for other members");
+    let heir = run.start("n6", &running, script);
+    heir.wait_for("goes on as run");
+    running[0].wait_for("has later heights of this run");
+    assert!(!run.home.path("n5/continued").exists());
+}
+
+#[test]
+fn verify_takes_the_old_run_until_the_successor_has_a_log() {
+    let mut run = OldRun::stopped_at("0.8.0/rows", &[5, 5]);
+    let before = run.models.clone();
+    run.start("n1", &[], " --alone").wait_for("goes on as run");
+    let _ = std::fs::remove_file(run.home.path("n1/continued/ledger.log"));
+    run.verify();
+    assert_eq!(run.models, before);
 }
 
 #[test]

@@ -520,8 +520,8 @@ fn run(manifest: &Manifest) -> Trained {
                 }
                 Output::Record(entry) if to == ids[0] => {
                     trained.entries.push(codec::encode(&entry));
-                    if let Entry::Decided(height, _) = entry {
-                        history.push(height);
+                    if let Entry::Decided(stored, _) = entry {
+                        history.push(stored.block);
                     }
                 }
                 other => queue.extend(measured(other).map(|answer| (to, answer))),

@@ -39,6 +39,7 @@ fn a_finished_run_verifies_evaluates_and_exports_as_its_nodes_ended() {
     let verified = verified.json();
     assert_eq!(verified["state_hash"], line["state_hash"]);
     assert_eq!(verified["chain"], line["digest"]);
+    assert_eq!(verified["decisions_checked"], true);
     assert_eq!((&verified["certified"], &verified["checkpoint_height"]), (&8.into(), &8.into()));
     let said = run(&["verify", text(&directory)]);
     assert!(said.stdout.contains("VERIFIED"), "{said:#?}");

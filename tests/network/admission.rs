@@ -180,7 +180,8 @@ fn a_stranger_takes_no_name_of_an_open_runs_graph() {
 #[ignore = "longer: takes a few seconds"]
 fn a_removed_member_comes_back_neither_with_the_run_file_nor_with_a_ticket() {
     let hosts = Hosts::new(3, &ENDLESS);
-    let creator = hosts.node("creator", &[]);
+    let with_history = ["--retain-heights", "0", "--catch-up", "history"];
+    let creator = hosts.node("creator", &with_history);
     let peer = address(&creator);
     let [friend, foe] = ["friend", "foe"].map(|host| {
         hosts.copy_run_file("creator", host);
@@ -198,7 +199,7 @@ fn a_removed_member_comes_back_neither_with_the_run_file_nor_with_a_ticket() {
     assert_refused(hosts.node("again", &["--peer", &address(&friend)]), "was withdrawn");
     assert_refused(hosts.join("guest", &[&old_ticket]), "was withdrawn");
     hosts.copy_run_file("creator", "newcomer");
-    let newcomer = hosts.node("newcomer", &["--peer", &peer]);
+    let newcomer = hosts.node("newcomer", &[&["--peer", &peer], &with_history[..]].concat());
     newcomer.wait_for("this node is a member");
     // A member without its history learns the members from one whose invitation is withdrawn.
     hosts.as_creator(&["withdraw"]);

@@ -352,6 +352,15 @@ def test_parameters_of_unlike_sizes_are_found_or_named_as_still_moving(sigma, ca
     assert ("still moving" in capsys.readouterr().err) == (result.fun > 1e-3) == (sigma == 1)
 
 
+def test_the_logged_points_give_the_model_of_a_search(person):
+    bowl = "import sys\nfor line in sys.stdin: print(sum((float(x) - 1) ** 2 for x in line.split()[1:]), flush=True)\n"
+    table = "name,value,sigma\n" + "".join(f"x{index},0,0.3\n" for index in range(60))
+    anna = person("anna").write(**{"bowl.py": bowl, "bowl.csv": table})
+    anna.run("init --members 1 --minimize bowl.csv --evaluations 6000 -- python bowl.py")
+    anna.run("node --no-mdns --no-page --listen 127.0.0.1:0 --data-dir own -- python bowl.py")
+    assert '"decisions_checked":true' in anna.run("verify own --json")
+
+
 def test_export_writes_the_start_if_the_end_was_worse(person):
     # Only the start has the value 0. Everywhere else, the gradient leads away from it.
     program = "import sys\nfor line in sys.stdin: x = float(line.split()[1]); print(x and 1 + (x - 3) ** 2, flush=True)"

@@ -141,6 +141,7 @@ const RUN_COMMENTS: &[(&str, &str)] = &[
         "The rounds that the base model has had, and their first step_24 and loss. The learning rate goes on from there.",
     ),
     ("earlier_members", "The members of that run. They need no ticket."),
+    ("earlier_tickets", "How often each ticket was used in that run."),
     (
         "method",
         "spsa: all members run the model forwards only, on Poisson clocks. sparse: they train all parameters with AdamW.",

@@ -1,6 +1,6 @@
 //! Rebuilds the model of a data directory from its checkpoint or its log.
 
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use anyhow::{Result, anyhow, bail};
 use rumormill::base::id::RunId;
@@ -41,15 +41,25 @@ pub(crate) fn run_file(directory: &Path) -> Result<RunFile> {
     RunFile::read(&directory.join("run.toml"))
 }
 
+/// The folder of a data directory's newest run in which its node has started. The base of a later
+/// one is the model of that run.
+pub(crate) fn newest_started(directory: &Path) -> PathBuf {
+    let mut directory = newest(directory);
+    if oldest(&directory) != directory && !directory.join(log::LOG_NAME).exists() {
+        directory.pop();
+    }
+    directory
+}
+
 impl Replayed {
     /// Replays the log of a directory. Starts from the directory's checkpoint, and takes certified verdicts, unless `whole` is set.
     pub(crate) fn read(directory: &Path, whole: bool) -> Result<Replayed> {
-        let mut directory = newest(directory);
-        if oldest(&directory) != directory && !directory.join(log::LOG_NAME).exists() {
-            // The node has not started in that run, whose base is the model of the run before.
-            directory.pop();
-        }
-        let directory = &directory;
+        Ok(Replayed::with_log(&newest_started(directory), whole)?.0)
+    }
+
+    /// Like [`Replayed::read`], for the folder of one run. Also returns the entries that it has
+    /// replayed, since a running node changes its log.
+    pub(crate) fn with_log(directory: &Path, whole: bool) -> Result<(Replayed, Vec<Logged>)> {
         let mut file = run_file(directory)?;
         let run = file.run.run_id();
         let (log, unfinished) = log::read(directory, run)?;
@@ -61,7 +71,7 @@ impl Replayed {
             checkpoints_of(directory, &log, run, base)
         };
         let replayed = Replayed::of_log(file, prepared, directory, &log, checkpoints, whole)?;
-        Ok(Replayed { unfinished, ..replayed })
+        Ok((Replayed { unfinished, ..replayed }, log))
     }
 
     /// Replays these entries of a directory's log, from the first of the `checkpoints` that fits.

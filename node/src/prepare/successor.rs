@@ -1,6 +1,7 @@
 //! Makes a run that goes on from another one, with that one's model and settings and the newest
 //! rules. Nothing is measured, so neither a user's program nor a script is started.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use anyhow::Result;
@@ -42,6 +43,7 @@ impl RunDescription {
             tickets_of: predecessor.keeps_key().then(|| old.ticket_id().to_string()),
             earlier_trainings: 0,
             earlier_members: predecessor.members.clone(),
+            earlier_tickets: BTreeMap::new(),
             admission: self.next_admission(predecessor, &founders),
             graph: successor_graph::graph(predecessor)?,
             faulty: old.faulty.filter(|faulty| 3 * usize::from(*faulty) < members),

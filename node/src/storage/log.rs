@@ -51,6 +51,10 @@ const NEXT: &str = "log.next";
 /// Number of bytes by which a log must exceed twice its last compacted length before it is rewritten.
 const COMPACTED_MIN: u64 = 1 << 20;
 
+/// A log is also rewritten once new points of a black box fill one of this number of its parts.
+/// Only the last ones are needed, and each can be longer than its height.
+const POINTS_PARTS: u64 = 10;
+
 /// What the disk must confirm before the node sends it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
 #[serde(rename_all = "kebab-case")]
@@ -156,6 +160,8 @@ pub struct Store {
     len: u64,
     /// The length after the last compaction. After opening, that of the entries that a compaction would keep in any case.
     compacted: u64,
+    /// The bytes of the points that were added since then.
+    points_len: u64,
 }
 
 enum Medium {
@@ -245,6 +251,7 @@ impl Store {
                 self.snapshot = Some((offset, len));
                 self.prelude = offset + len as u64;
             }
+            Entry::Point { .. } => self.points_len += len as u64,
             Entry::Founded(_) if self.index.is_empty() => {
                 self.prelude = offset + len as u64;
             }
@@ -358,7 +365,7 @@ impl Store {
 
     /// Whether the log has grown enough to be worth rewriting.
     pub fn has_grown(&self) -> bool {
-        self.len > 2 * self.compacted + COMPACTED_MIN
+        self.len > 2 * self.compacted + COMPACTED_MIN || POINTS_PARTS * self.points_len > self.len
     }
 
     /// Drops entries that are no longer needed. The file is replaced as a whole.
@@ -410,6 +417,7 @@ impl Store {
         (self.first, self.prelude, self.index) = (from, head.len() as u64, index);
         self.snapshot = place_of_snapshot;
         self.compacted = self.len;
+        self.points_len = 0;
         Ok(())
     }
 
@@ -825,6 +833,25 @@ mod tests {
             store.flush().unwrap();
         }
         assert!(open().has_grown());
+    }
+
+    #[test]
+    fn old_points_are_dropped_even_from_a_short_log() {
+        let directory = tempfile::tempdir().unwrap();
+        let mut store = open(&directory).unwrap().0;
+        for height in 0..8 {
+            store.append(&Entry::Point { height, coordinates: vec![0.5; 100] });
+            store.append(&certified(height));
+        }
+        store.flush().unwrap();
+        assert!(store.has_grown());
+        store.compact(6, None).unwrap();
+        assert!(!store.has_grown());
+        drop(store);
+        let entries = open(&directory).unwrap().1;
+        let points: Vec<u64> =
+            entries.iter().filter_map(|logged| open_height(&logged.entry)).collect();
+        assert_eq!(points, [6, 7]);
     }
 
     #[test]

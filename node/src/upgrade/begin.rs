@@ -58,7 +58,7 @@ pub(crate) fn begin(plan: Launch, settings: &Settings) -> Result<Begun> {
     }
     ensure!(protocol.state().roster().origin(&protocol.id()).is_some(), NO_HISTORY);
     let identity = Identity::load(&directory.join(FILE_NAME))?;
-    let voters = old_voters(protocol, &log);
+    let voters = old_voters(protocol, &log, settings.recovery.alone);
     let door = Door::of(protocol);
     let own = Successor::of(replayed)?;
     let path = directory.join(upgrade::STATEMENTS);

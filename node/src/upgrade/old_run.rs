@@ -3,12 +3,12 @@
 use std::path::Path;
 
 use anyhow::{Context, Result, ensure};
-use rumormill::base::id::NodeId;
+use rumormill::base::id::{NodeId, Origin};
 use rumormill::consensus::block::voters_digest;
 use rumormill::consensus::voters::EARLY_VOTERS;
 use rumormill::protocol::{Entry, Protocol};
 use rumormill::run::manifest::Manifest;
-use rumormill::run::upgrade::{OldVoters, Statement};
+use rumormill::run::upgrade::{OldVoters, Statement, Witnesses};
 
 use super::successor::Successor;
 use crate::config::inputs::Inputs;
@@ -150,8 +150,8 @@ impl OldRun {
     }
 }
 
-/// The voters after the last height of a replayed `log`.
-pub(super) fn old_voters(protocol: &Protocol, log: &[Logged]) -> OldVoters {
+/// The voters after the last height of a replayed `log`. The user may know that it `is_newest`.
+pub(super) fn old_voters(protocol: &Protocol, log: &[Logged], is_newest: bool) -> OldVoters {
     let voting = voting(protocol);
     let backs_a_change = log.iter().any(|logged| match &logged.entry {
         Entry::Backed { height, proposal, .. } => {
@@ -159,13 +159,33 @@ pub(super) fn old_voters(protocol: &Protocol, log: &[Logged]) -> OldVoters {
         }
         _ => false,
     });
-    OldVoters {
-        run: protocol.rules().id,
-        faulty: protocol.manifest().faulty_of(voting.len()),
+    let keys: Vec<NodeId> = voting.into_iter().map(|(_, id)| id).collect();
+    let witnesses = if is_newest {
+        Witnesses::default()
+    } else if keys == [protocol.id()] {
+        let others = working_others(protocol);
+        let needed = if backs_a_change { others.len() } else { others.len().min(1) };
+        Witnesses { keys: others, needed }
+    } else if backs_a_change && keys.len() == EARLY_VOTERS {
+        Witnesses { keys: keys.clone(), needed: EARLY_VOTERS }
+    } else {
         // With more voters, the quorums before and after a change overlap.
-        may_be_replaced: backs_a_change && voting.len() == EARLY_VOTERS,
-        keys: voting.into_iter().map(|(_, id)| id).collect(),
-    }
+        Witnesses::default()
+    };
+    let faulty = protocol.manifest().faulty_of(keys.len());
+    OldVoters { run: protocol.rules().id, keys, faulty, witnesses }
+}
+
+/// The other members that have worked lately, or have a claim to a vote and do not rest.
+fn working_others(protocol: &Protocol) -> Vec<NodeId> {
+    let state = protocol.state();
+    let voters = state.voters();
+    let active = state.active(protocol.manifest());
+    let works = |origin: Origin| {
+        active.contains(&origin) || (voters.is_candidate(origin) && !voters.is_resting(origin))
+    };
+    let members = state.roster().ids().filter(|(origin, _)| works(*origin));
+    members.map(|(_, id)| *id).filter(|id| *id != protocol.id() && !voters.is_revoked(id)).collect()
 }
 
 /// The places and the keys of the voters, by seniority.

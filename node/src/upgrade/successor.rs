@@ -37,6 +37,7 @@ impl Successor {
         let evaluations = (run.black_box.as_ref())
             .filter(|black_box| black_box.evaluations > 0)
             .map(|black_box| black_box.evaluations.saturating_sub(state.calls()).max(CALLS_MIN));
+        let earlier_tickets = state.voters().tickets().clone();
         let steps = old.steps_left().max(1);
         let Cast { founders, members, left_out } = Cast::of(&old.protocol);
         let predecessor = Predecessor { members, left_out, ..old.without_members(run.key, steps) };
@@ -47,7 +48,8 @@ impl Successor {
             ..RunDescription::default()
         };
         let next = description.prepare(founders, 1, 1, GradientChoice::Auto)?;
-        let manifest = Manifest { earlier_trainings: run.earlier_trainings, ..next.manifest };
+        let manifest =
+            Manifest { earlier_trainings: run.earlier_trainings, earlier_tickets, ..next.manifest };
         Ok(Successor { manifest, base: next.task.base })
     }
 

@@ -13,8 +13,9 @@ use rumormill::base::id::NodeId;
 use rumormill::base::keys::{Keys, Scheme};
 use rumormill::data::listed;
 use rumormill::protocol::message::{Request, Response};
-use rumormill::run::continuation::{Continuation, Succession};
+use rumormill::run::continuation::Succession;
 use rumormill::run::manifest::Manifest;
+use rumormill::run::upgrade::Agreement;
 use tokio::sync::watch;
 use tokio::task::spawn_blocking;
 use tracing::{info, warn};
@@ -37,6 +38,9 @@ use crate::storage::identity::{Identity, node_of, peer_of};
 /// The shortest and the longest time between two questions to a peer. It grows while nothing is new.
 const POLL_MIN: Duration = Duration::from_millis(200);
 const POLL_MAX: Duration = Duration::from_secs(3);
+
+/// The time without news after which voters that have not answered are taken to be gone.
+const PATIENCE: Duration = Duration::from_secs(20);
 
 /// The first and the longest time between two lines about the wait.
 const REMINDER_MIN: Duration = Duration::from_secs(3);
@@ -163,6 +167,9 @@ impl Waiting {
                         polled_at = Instant::now();
                         search.poll(&mut network);
                     }
+                    if search.news_at.elapsed() >= PATIENCE {
+                        search.voting.update(Agreement::stop_waiting)?;
+                    }
                     publish(progress, &network, search.reason());
                     if Instant::now() >= remind_at {
                         remind_at = Instant::now() + (4 * began.elapsed()).min(REMINDER_MAX);
@@ -248,7 +255,9 @@ impl Search {
         self.peers.iter().find_map(|(peer, theirs)| {
             let theirs = theirs.as_ref()?;
             let is_chosen = decided.is_some_and(|run| run == theirs.run_id());
-            let is_followed = is_chosen || self.is_run_by_voters(theirs) || self.is_signed(theirs);
+            let is_agreed = is_chosen || self.is_run_by_voters(theirs);
+            let is_followed = (is_agreed && theirs.is_upgrade_like(&self.derived[0].manifest))
+                || self.is_signed(theirs);
             is_followed.then(|| (*peer, theirs.clone()))
         })
     }
@@ -257,9 +266,7 @@ impl Search {
     /// A node that has missed a change of the voters cannot check the certificate.
     fn is_run_by_voters(&self, theirs: &Manifest) -> bool {
         let ours = &self.old.plan.file.run;
-        let is_later =
-            |from: Continuation| from.height > self.height() && from.run == ours.run_id();
-        if !theirs.is_upgrade() || !theirs.continues.is_some_and(is_later) {
+        if theirs.continues.is_none_or(|from| from.height <= self.height()) {
             return false;
         }
         let voters = self.voting.agreement().voters();
@@ -404,6 +411,19 @@ impl Search {
     fn reason(&self) -> String {
         let agreement = self.voting.agreement();
         let unheard = listed(agreement.unheard().iter().map(|voter| self.names.label(voter)));
+        if let Some(witness) = agreement.witness_ahead() {
+            return format!(
+                "{} has later heights of this run, so this data directory is an old copy. Ask for a ticket of the run that \
+                 goes on there, and join with a new --data-dir. If this model is to count instead, add --alone",
+                self.names.label(&witness)
+            );
+        }
+        if agreement.lacks_witnesses() && agreement.voters().len() == 1 {
+            return format!(
+                "this run is of an earlier release, and needs a successor. This node decides alone, and its folder may be an \
+                 old copy, so it waits for other members: {unheard}. If it is the newest one, start it with --alone"
+            );
+        }
         let wait = if agreement.decision().is_some() {
             "no member that has the agreed model is connected".into()
         } else if unheard.is_empty() {

@@ -7,7 +7,8 @@ use bincode::{Decode, Encode};
 use super::projected::{EstimatorOutcome, ProjectedOutcome, ProjectedSettings};
 use crate::base::id::{Origin, Round};
 use crate::consensus::ledger::SegmentLimits;
-use crate::protocol::decided::decision::Decision;
+use crate::protocol::decided::decision::{Decision, Sequel, Update};
+use crate::protocol::decided::timeline::TakenBack;
 use crate::protocol::released::habit::Habit;
 use crate::run::attendance::Attendance;
 use crate::run::credit::Credit;
@@ -187,7 +188,33 @@ pub(in crate::protocol) struct Conclusion {
     pub(in crate::protocol) outcome: HeightOutcome,
     /// The bytes that stand for the height's update in the chain digest.
     pub(in crate::protocol) update: Vec<u8>,
-    /// What the log keeps of that update. With the sparse method, it keeps the bytes instead.
-    pub(in crate::protocol) decision: Option<Arc<Decision>>,
+    /// What the log keeps of that update.
+    pub(in crate::protocol) decision: Arc<Decision>,
     pub(in crate::protocol) exclusions: Exclusions,
+}
+
+impl HeightOutcome {
+    /// What the log keeps of this height, if it has this `update`, no momentum, and convicts nobody.
+    pub(in crate::protocol) fn decision(&self, manifest: &Manifest, update: Update) -> Decision {
+        let first_round = |height: u64| height * u64::from(manifest.rounds_per_height);
+        let rollback = self.guard.as_ref().and_then(Guard::last);
+        let rollback = rollback.filter(|rollback| rollback.height == self.height);
+        let stopping = self.stopping.unwrap_or_else(|| Stopping::first(manifest));
+        let is_last = self.height + 1 == stopping.heights();
+        let best = if is_last { stopping.earlier_best(manifest) } else { None };
+        let origins = (0..self.present.len() as u16).map(Origin);
+        Decision {
+            rounds: first_round(self.height)..first_round(self.height + 1),
+            update,
+            momentum: None,
+            taken_back: rollback.map(|it| TakenBack::by(&it, manifest.rounds_per_height)),
+            best: best.map(|best| first_round(best.heights)),
+            sequel: Sequel {
+                heights: stopping.heights(),
+                learning_rate: self.learning_rate_next,
+                absent: origins.filter(|origin| !self.was_present(*origin)).collect(),
+                convicted: Vec::new(),
+            },
+        }
+    }
 }

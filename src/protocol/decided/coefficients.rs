@@ -98,7 +98,7 @@ impl Update {
                 )
             }
             Update::Point => Some(Vec::new()),
-            Update::Blocks { .. } | Update::Slots { .. } => None,
+            Update::Blocks { .. } | Update::Slots { .. } | Update::Sparse(_) => None,
         }
     }
 }

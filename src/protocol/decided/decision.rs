@@ -7,6 +7,9 @@ use bincode::{Decode, Encode};
 use super::timeline::TakenBack;
 use crate::aggregation::Combining;
 use crate::base::id::Origin;
+use crate::consensus::blob::BlobId;
+use crate::sparse::fragment::Fragment;
+use crate::sparse::update::Weight;
 use crate::spsa::aggregation::SizeLimit;
 use crate::spsa::deal::Table;
 use crate::subspace::outer_momentum::OuterMomentum;
@@ -48,6 +51,24 @@ pub(in crate::protocol) enum Update {
     Slots { counting: Counting, dealing: Dealing, clipping: Clipping, rounds: Vec<SlotRound> },
     /// The model is the height's [point](crate::protocol::Entry::Point).
     Point,
+    /// It has large records of the sparse method.
+    Sparse(Merge),
+}
+
+/// The large records that count in a height, and how they are added. The fields are those of
+/// [`crate::sparse::update::Update`].
+#[derive(Clone, Debug, PartialEq, Encode, Decode)]
+pub(in crate::protocol) struct Merge {
+    pub records: Vec<(BlobId, Weight)>,
+    pub fragment: Fragment,
+    pub group_log2: u8,
+    pub power_8: u8,
+    pub gain: f32,
+    pub block_clip: Option<f32>,
+    pub references: usize,
+    pub buffer_octaves: Option<u16>,
+    /// The steps that have counted so far. A successor takes the rest.
+    pub steps_done: u64,
 }
 
 /// Which records of a height count, and how they are combined.

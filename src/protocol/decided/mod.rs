@@ -1,4 +1,4 @@
-//! What a height of projected gradients has decided, and the model that follows from that alone.
+//! What a height has decided, and the model that follows from that alone.
 //!
 //! A log keeps each height's [`Decision`] beside its records: the members' weights, the learning
 //! rates, and what was taken back. [`replay`] applies these. It asks no defense, no rule for the

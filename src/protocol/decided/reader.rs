@@ -1,12 +1,14 @@
 //! Finds the model of a log from its records and its decisions, without the run's rules.
 
-use super::decision::{Decision, Update};
+use super::decision::{Decision, Merge, Update};
 use super::timeline::{Timeline, differences};
 use crate::base::id::Round;
+use crate::consensus::blob::{Blob, BlobId};
 use crate::consensus::block::CertifiedBlock;
 use crate::model::direction::Basis;
 use crate::model::params::{State, doubles};
 use crate::protocol::output::Entry;
+use crate::sparse;
 
 /// The number of pages that are applied in one pass over the model.
 const PAGES_TOGETHER: usize = 64;
@@ -14,25 +16,33 @@ const PAGES_TOGETHER: usize = 64;
 /// Why a log's decisions give no model.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Unreadable {
-    /// The log is of a released protocol or of the sparse method.
+    /// The log is of a released protocol.
     #[error("height {0} has no decision")]
     Undecided(u64),
     /// No node writes such a decision.
-    #[error("the decision on height {0} is impossible")]
+    #[error("the decision on round {0} is impossible")]
     Impossible(u64),
+    /// A point or a large record is gone, as after a damaged log was cut short.
+    #[error("the update of round {0} is no longer kept")]
+    Forgotten(u64),
 }
 
+/// A decision, and its block. A snapshot keeps no old blocks of the sparse method, which needs none.
+type Decided<'a> = (Option<&'a CertifiedBlock>, &'a Decision);
+
 /// Takes `model` from the beginning of a log to its last certified height. A log begins with the
-/// run's base model, or with that of its snapshot. No signature is checked.
+/// run's base model, or with that of its snapshot. `load` gives the large records of the sparse
+/// method. No signature is checked.
 ///
 /// # Errors
 /// See [`Unreadable`]. The model may have changed then.
 pub fn replay<'a>(
     log: impl IntoIterator<Item = &'a Entry>,
     basis: &Basis,
+    load: &dyn Fn(&BlobId) -> Option<Blob>,
     model: &mut State,
 ) -> Result<(), Unreadable> {
-    let mut heights: Vec<(&CertifiedBlock, &Decision)> = Vec::new();
+    let mut heights: Vec<Decided<'_>> = Vec::new();
     let mut in_model = 0;
     let mut points = Vec::new();
     for entry in log {
@@ -41,7 +51,7 @@ pub fn replay<'a>(
                 heights = snapshot.decided().collect();
                 in_model = heights.len();
             }
-            Entry::Decided(block, decision) => heights.push((block, decision)),
+            Entry::Decided(stored, decision) => heights.push((Some(&stored.block), decision)),
             Entry::Point { height, coordinates } => points.push((*height, coordinates)),
             entry => {
                 if let Some(block) = entry.block() {
@@ -50,51 +60,119 @@ pub fn replay<'a>(
             }
         }
     }
-    let Some(&(block, last)) = heights[in_model..].last() else { return Ok(()) };
-    if last.update != Update::Point {
-        let before = heights[in_model].1.rounds.start;
-        return add_rounds(&heights, before, last, basis, model);
-    }
-    let point = points.iter().rfind(|(height, _)| *height == block.height);
-    match point.zip(model.doubles()) {
-        Some(((_, point), present)) if point.len() == present.len() => {
+    let Some(&(Some(block), last)) = heights[in_model..].last() else { return Ok(()) };
+    let taken_back = heights.iter().filter_map(|(_, decision)| decision.taken_back).collect();
+    let span = Span {
+        timeline: Timeline { momentum: last.momentum, taken_back },
+        before: heights[in_model].1.rounds.start,
+        after: last.best.unwrap_or(last.rounds.end),
+    };
+    match last.update {
+        Update::Blocks { .. } | Update::Slots { .. } => span.add_rounds(&heights, basis, model),
+        Update::Sparse(_) => span.merge_records(&heights, basis, load, model),
+        Update::Point => {
+            let point = points.iter().rfind(|(height, _)| *height == block.height);
+            let (_, point) = point.ok_or(Unreadable::Forgotten(last.rounds.start))?;
+            let present = model.doubles().filter(|present| present.len() == point.len());
+            let present = present.ok_or(Unreadable::Impossible(last.rounds.start))?;
             model.add_words(&[], &doubles::difference(&present, point));
             Ok(())
         }
-        _ => Err(Unreadable::Impossible(block.height)),
     }
 }
 
-/// Takes the model after `before` rounds of these heights to that after the `last` decision.
-fn add_rounds(
-    heights: &[(&CertifiedBlock, &Decision)],
+/// The way from the model after some rounds to that after others.
+struct Span {
+    timeline: Timeline,
     before: u64,
-    last: &Decision,
-    basis: &Basis,
-    model: &mut State,
-) -> Result<(), Unreadable> {
-    let taken_back = heights.iter().filter_map(|(_, decision)| decision.taken_back).collect();
-    let timeline = Timeline { momentum: last.momentum, taken_back };
-    let after = last.best.unwrap_or(last.rounds.end);
-    let mut updates = Vec::new();
-    for (block, decision) in heights {
-        let impossible = Unreadable::Impossible(block.height);
-        if decision.rounds.end.saturating_sub(decision.rounds.start) > u16::MAX.into() {
-            return Err(impossible);
+    after: u64,
+}
+
+impl Span {
+    /// Whether the two models contain a round's update differently.
+    fn changes(&self, round: u64) -> bool {
+        self.timeline.multiple(round, self.before) != self.timeline.multiple(round, self.after)
+    }
+
+    /// Goes this way with projected gradients.
+    fn add_rounds(
+        &self,
+        heights: &[Decided<'_>],
+        basis: &Basis,
+        model: &mut State,
+    ) -> Result<(), Unreadable> {
+        let mut updates = Vec::new();
+        for (block, Decision { rounds, update, .. }) in heights {
+            if rounds.end.saturating_sub(rounds.start) > u16::MAX.into() {
+                return Err(Unreadable::Impossible(rounds.start));
+            }
+            for (within, round) in rounds.clone().enumerate() {
+                if !self.changes(round) {
+                    continue;
+                }
+                let pages = block
+                    .and_then(|block| {
+                        update.coefficients(&basis.draws, block, Round(round), within)
+                    })
+                    .ok_or(Unreadable::Impossible(round))?;
+                let from = self.timeline.held(&pages, round, self.before);
+                let to = self.timeline.held(&pages, round, self.after);
+                updates
+                    .extend(differences(round, &from, &to).iter().map(|page| page.update(basis)));
+                if updates.len() >= PAGES_TOGETHER {
+                    model.apply(&std::mem::take(&mut updates));
+                }
+            }
         }
-        for (within, round) in decision.rounds.clone().enumerate() {
-            if timeline.multiple(round, before) == timeline.multiple(round, after) {
+        model.apply(&updates);
+        Ok(())
+    }
+
+    /// Goes this way with the sparse method, whose heights have one round.
+    fn merge_records(
+        &self,
+        heights: &[Decided<'_>],
+        basis: &Basis,
+        load: &dyn Fn(&BlobId) -> Option<Blob>,
+        model: &mut State,
+    ) -> Result<(), Unreadable> {
+        for (_, Decision { rounds, update, .. }) in heights {
+            let round = rounds.start;
+            let Update::Sparse(merge) = update else { return Err(Unreadable::Impossible(round)) };
+            if !self.changes(round) {
                 continue;
             }
-            let pages = decision.update.coefficients(&basis.draws, block, Round(round), within);
-            let pages = pages.ok_or(impossible)?;
-            let [from, to] = [before, after].map(|closed| timeline.held(&pages, round, closed));
-            updates.extend(differences(round, &from, &to).iter().map(|page| page.update(basis)));
-            if updates.len() >= PAGES_TOGETHER {
-                model.apply(&std::mem::take(&mut updates));
+            let update = merge.update(basis, round, load).ok_or(Unreadable::Forgotten(round))?;
+            if !update.fits(model) {
+                return Err(Unreadable::Impossible(round));
             }
+            let is_undone = self.timeline.multiple(round, self.after).is_none();
+            update.apply(model, is_undone, 1);
         }
+        Ok(())
     }
-    model.apply(&updates);
-    Ok(())
+}
+
+impl Merge {
+    /// `None` if `load` lacks one of its records.
+    fn update(
+        &self,
+        basis: &Basis,
+        round: u64,
+        load: &dyn Fn(&BlobId) -> Option<Blob>,
+    ) -> Option<sparse::update::Update> {
+        let records = self.records.iter().map(|(id, weight)| Some((load(id)?, *weight)));
+        Some(sparse::update::Update {
+            draws: basis.draws,
+            round: Round(round),
+            fragment: self.fragment,
+            group_log2: self.group_log2,
+            power_8: self.power_8,
+            gain: self.gain,
+            block_clip: self.block_clip,
+            references: self.references,
+            buffer_octaves: self.buffer_octaves,
+            records: records.collect::<Option<_>>()?,
+        })
+    }
 }

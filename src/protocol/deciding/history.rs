@@ -66,10 +66,9 @@ impl Deciding {
         self.sync.note(rules, &self.chain, &before, last);
         let certified = last.export(run.cache.as_ref());
         let (view, records, digest) = (certified.view, block.len(), state.chain());
-        out.push(Output::Record(match state.last_decision() {
-            Some(decision) => Entry::Decided(certified, Arc::clone(decision)),
-            None => StoredHeight { block: certified, verdict }.into(),
-        }));
+        let decision = Arc::clone(state.last_decision().expect("a height was decided just now"));
+        let stored = StoredHeight { block: certified, verdict };
+        out.push(Output::Record(Entry::Decided(stored, decision)));
         out.push(Output::Event(Event::Certified { height: Height(height), view, records, digest }));
         self.heights.forget(self.chain.oldest());
         self.heights.follow(rules, &self.chain);
@@ -133,12 +132,9 @@ impl Deciding {
         };
         let lowest = self.lowest().expect("it is adopted");
         let (block, ledger) = lowest.agreement.decided(&lowest.ledger).expect("it is adopted");
-        let outcome =
-            (rules.method.read_verdict(&rules.manifest, &lowest.settings, ledger, verdict))
-                .filter(|outcome| outcome.is_plausible(&rules.manifest, state.roster().len()))
-                .ok_or_else(|| refused("is impossible"))?;
-        let conclusion =
-            Conclusion { outcome, update: verdict.into(), decision: None, exclusions: Vec::new() };
+        let conclusion = (rules.method)
+            .read_verdict(&rules.manifest, state.roster().len(), &lowest.settings, ledger, verdict)
+            .ok_or_else(|| refused("is impossible"))?;
         let next = state.without(&block.equivocators).next(rules, block, &conclusion);
         verify(rules, &next, following)
             .map_err(|problem| refused(&format!("is not certified by the next one: {problem}")))?;

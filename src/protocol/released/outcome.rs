@@ -478,7 +478,8 @@ mod tests {
         let guarded =
             HeightOutcome { guard: Some(Guard::default().next(3, 0.5, 1.0, 1.0)), ..new.clone() };
         let credits = vec![crate::run::credit::Credit { steps: 7, left_out: 1 }];
-        let method = MethodOutcome::Projected(Flat { calls: 9, ..Flat::default() }.into());
+        let of_black_box = Flat { quotas: vec![5, 0], calls: 9, ..Flat::default() };
+        let method = MethodOutcome::Projected(of_black_box.into());
         for new in [HeightOutcome { credits, method, ..new.clone() }, new, guarded] {
             assert_eq!(
                 codec::decode::<Released<HeightOutcome>, 512>(&codec::encode(&Released(&new))),

@@ -142,11 +142,12 @@ impl Snapshot {
         &self.heights
     }
 
-    /// Those of these heights that have a [`Decision`], each with it.
-    pub fn decided(&self) -> impl Iterator<Item = (&CertifiedBlock, &Decision)> {
+    /// The [`Decision`]s of the last heights, each with its block if that is among those.
+    pub fn decided(&self) -> impl Iterator<Item = (Option<&CertifiedBlock>, &Decision)> {
         let decisions = &self.state.decisions;
-        let heights = self.heights.iter().skip(self.heights.len().saturating_sub(decisions.len()));
-        heights.zip(decisions.iter().map(|decision| &**decision))
+        let blocks = self.heights.iter().rev().map(Some).chain(std::iter::repeat(None));
+        let newest_first: Vec<_> = blocks.zip(decisions.iter().rev().map(|it| &**it)).collect();
+        newest_first.into_iter().rev()
     }
 
     /// Its bytes in the layout of protocols 15 to 25, as the voters of such a run have signed them.

@@ -57,7 +57,7 @@ impl RunState {
         let effective = self.certified + 2;
         next.certified += 1;
         next.chains.push_back(self.chain().next(&block.digest(), &concluded.update));
-        next.decisions.extend(concluded.decision.clone());
+        next.decisions.push_back(Arc::clone(&concluded.decision));
         next.failed_audits
             .extend(concluded.exclusions.iter().map(|(origin, _)| (*origin, effective)));
         next.voters = self.voters_after(rules, block);
@@ -99,7 +99,7 @@ impl RunState {
         while self.chains.len() > back + 1 {
             self.chains.pop_front();
         }
-        while self.decisions.len() > back {
+        while self.decisions.len() > back.max(rules.revocable() as usize) {
             self.decisions.pop_front();
         }
         while self.outcomes.len() > rules.remembered() as usize {

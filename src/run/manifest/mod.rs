@@ -26,6 +26,8 @@ pub use subspace::{
     Subspace,
 };
 
+use std::collections::BTreeMap;
+
 use bincode::{Decode, Encode};
 use serde::{Deserialize, Serialize};
 
@@ -192,6 +194,9 @@ pub struct Manifest {
     /// The members of that run. They are admitted by their keys.
     #[serde(default, skip_serializing_if = "is_default")]
     pub earlier_members: Vec<NodeId>,
+    /// How often each ticket was used in that run, if this is its upgrade.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub earlier_tickets: BTreeMap<NodeId, u16>,
     /// The training that the base model has had, if this run goes on with it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub earlier: Option<Earlier>,
@@ -302,6 +307,7 @@ impl Manifest {
             lab: false,
             continues: None,
             earlier_members: Vec::new(),
+            earlier_tickets: BTreeMap::new(),
             earlier: None,
             method: MethodKind::Subspace,
             guard: false,

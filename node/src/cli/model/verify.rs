@@ -9,10 +9,10 @@ use rumormill::protocol::decided::{self, Unreadable};
 use serde_json::json;
 
 use crate::cli::which_run::existing_directory;
-use crate::member::replay::Replayed;
+use crate::member::replay::{Replayed, newest_started};
 use crate::storage::checkpoint::{self, Checkpoint, path_in};
-use crate::storage::file::newest;
-use crate::storage::log::{self, LOG_NAME, Logged};
+use crate::storage::log::{LOG_NAME, Logged};
+use crate::storage::records::Records;
 use crate::storage::resume::begins_at;
 use crate::terminal::report;
 
@@ -31,12 +31,11 @@ pub(crate) struct VerifyArgs {
 /// Runs `rumormill verify`.
 pub(crate) fn run(args: &VerifyArgs) -> Result<u8> {
     let started = Instant::now();
-    let directory = &newest(&existing_directory(args.data_dir.as_deref())?);
-    let replayed = Replayed::read(directory, true)?;
+    let directory = &newest_started(&existing_directory(args.data_dir.as_deref())?);
+    let (replayed, log) = Replayed::with_log(directory, true)?;
     let Replayed { file, prepared, id, state, entries, unfinished, protocol } = &replayed;
-    let (log, _) = log::read(directory, id.run)?;
     check_own(&log)?;
-    check_decisions(directory, &log, &replayed)?;
+    let has_decisions = check_decisions(directory, &log, &replayed)?;
     let kept = path_in(directory);
     let mut checkpoint_height = None;
     if kept.exists() {
@@ -95,6 +94,7 @@ pub(crate) fn run(args: &VerifyArgs) -> Result<u8> {
         "heights": heights, "chain": id.chain.to_string(), "state_hash": hex::encode(state.hash()),
         "from_height": first, "model_from_height": model_from,
         "checkpoint_height": checkpoint_height, "unfinished_bytes": unfinished,
+        "decisions_checked": has_decisions,
         "members": protocol.state().roster().len(), "seconds": started.elapsed().as_secs_f64(),
     });
 
@@ -128,21 +128,24 @@ pub(crate) fn run(args: &VerifyArgs) -> Result<u8> {
 }
 
 /// Checks that the log's decisions alone lead to the model, as a later release will read it.
-fn check_decisions(directory: &Path, log: &[Logged], replayed: &Replayed) -> Result<()> {
+/// Returns `false` if the directory lacks what that needs.
+fn check_decisions(directory: &Path, log: &[Logged], replayed: &Replayed) -> Result<bool> {
     let Replayed { file, prepared, id, state, .. } = replayed;
+    if file.run.is_of_earlier_release() {
+        return Ok(false);
+    }
     let mut model = prepared.task.base.clone();
     if let Some(first) = begins_at(log) {
         let path = checkpoint::base_path(directory, first);
         if !path.exists() {
-            return Ok(());
+            return Ok(false);
         }
         model = checkpoint::read(&path, id.run, &model)?.state;
     }
-    // A node may have certified further heights since the replay.
     let entries = log.iter().map(|logged| &logged.entry);
-    let entries = entries.take_while(|entry| entry.block().is_none_or(|it| it.height < id.height));
-    match decided::replay(entries, &file.run.basis(), &mut model) {
-        Err(Unreadable::Undecided(_)) => return Ok(()),
+    let records = Records::of(directory);
+    match decided::replay(entries, &file.run.basis(), &|id| records.get(id), &mut model) {
+        Err(Unreadable::Forgotten(_)) => return Ok(false),
         result => result.context(LOG_NAME)?,
     }
     ensure!(
@@ -151,7 +154,7 @@ fn check_decisions(directory: &Path, log: &[Logged], replayed: &Replayed) -> Res
         hex::encode(model.hash()),
         hex::encode(state.hash())
     );
-    Ok(())
+    Ok(true)
 }
 
 /// Checks that the node never signed two contradicting segments of one height.

@@ -212,7 +212,10 @@ impl Peers {
         // No ticket has a use left in a run that names all its members.
         let used = match rules.manifest.admission {
             Admission::Closed => u16::MAX,
-            _ => protocol.state().voters().tickets().get(&key).copied().unwrap_or(0),
+            _ => [protocol.state().voters().tickets(), &rules.manifest.earlier_tickets]
+                .into_iter()
+                .filter_map(|uses| uses.get(&key).copied())
+                .fold(0, u16::saturating_add),
         };
         refusal(pass, &rules.ticket_id, &run_key, node, used)
     }

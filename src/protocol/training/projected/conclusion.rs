@@ -16,11 +16,9 @@ use crate::protocol::agreed::height::{
     Conclusion, HeightOutcome, LEARNING_RATE_MAX, LEARNING_RATE_MIN, MethodOutcome,
 };
 use crate::protocol::agreed::projected::ProjectedOutcome;
-use crate::protocol::decided::decision::{Decision, Sequel, Update};
-use crate::protocol::decided::timeline::TakenBack;
 use crate::protocol::run_state::loss::Watched;
 use crate::run::attendance::Attendance;
-use crate::run::guard::{Guard, Rollback};
+use crate::run::guard::Rollback;
 use crate::run::stopping::{Report, Stopping};
 use crate::sparse::finding::Finding;
 use crate::spsa::lb8;
@@ -89,9 +87,10 @@ pub(in crate::protocol) fn conclude(
             defense: judgment.outcome,
         }),
     };
-    let convicted = exclusions.iter().map(|(origin, _)| *origin).collect();
-    let decision = decision(rules, height, estimated.update, &outcome, convicted);
-    Conclusion { outcome, update: digested, decision: Some(Arc::new(decision)), exclusions }
+    let mut decision = outcome.decision(manifest, estimated.update);
+    decision.momentum = rules.estimator.momentum(manifest);
+    decision.sequel.convicted = exclusions.iter().map(|(origin, _)| *origin).collect();
+    Conclusion { outcome, update: digested, decision: Arc::new(decision), exclusions }
 }
 
 /// The median of each origin's records in the rounds of a height. A member that worked in less than
@@ -202,33 +201,4 @@ fn lengths(height: &DecidedHeight<'_>, rollback: Option<Rollback>) -> Lengths {
     height.updates.iter().fold(lengths_after(state, state.certified()), |sum, (round, update)| {
         with_update(sum, height.manifest, settings.learning_rate_in(*round), update)
     })
-}
-
-/// What the log keeps of a height with this outcome.
-fn decision(
-    rules: ProjectedRules,
-    DecidedHeight { run, manifest, .. }: &DecidedHeight<'_>,
-    update: Update,
-    outcome: &HeightOutcome,
-    convicted: Vec<Origin>,
-) -> Decision {
-    let rollback = outcome.guard.as_ref().and_then(Guard::last);
-    let rollback = rollback.filter(|rollback| rollback.height == outcome.height);
-    let stopping = outcome.stopping.unwrap_or_else(|| Stopping::first(manifest));
-    let is_last = outcome.height + 1 == stopping.heights();
-    let best = if is_last { stopping.earlier_best(manifest) } else { None };
-    let origins = (0..outcome.present.len() as u16).map(Origin);
-    Decision {
-        rounds: run.rules.rounds_of(outcome.height),
-        update,
-        momentum: rules.estimator.momentum(manifest),
-        taken_back: rollback.map(|rollback| TakenBack::by(&rollback, manifest.rounds_per_height)),
-        best: best.map(|best| run.rules.first_round(best.heights)),
-        sequel: Sequel {
-            heights: stopping.heights(),
-            learning_rate: outcome.learning_rate_next,
-            absent: origins.filter(|origin| !outcome.was_present(*origin)).collect(),
-            convicted,
-        },
-    }
 }

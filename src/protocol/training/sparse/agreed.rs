@@ -2,6 +2,8 @@
 //!
 //! The agreed model is the base model plus the updates of all heights that no rollback has undone.
 
+use std::sync::Arc;
+
 use super::commitment::Commitment;
 use crate::aggregation::quorum::Duty;
 use crate::base::id::{Height, Origin, Round};
@@ -10,8 +12,9 @@ use crate::consensus::blob::{Blob, BlobId};
 use crate::consensus::ledger::{Ledger, SegmentLimits};
 use crate::consensus::roster::ROSTER_LEN_MAX;
 use crate::protocol::agreed::height::{
-    HeightOutcome, HeightSettings, MethodOutcome, MethodSettings,
+    Conclusion, HeightOutcome, HeightSettings, MethodOutcome, MethodSettings,
 };
+use crate::protocol::decided::decision::{self, Merge};
 use crate::protocol::rules::{HISTORY_PATIENCE, LINK_BYTES_PER_S, MethodRules, Rules, Shape};
 use crate::protocol::run_state::state::RunState;
 use crate::run::attendance::{Attendance, MemberAttendance};
@@ -121,23 +124,48 @@ impl MethodRules for SparseRules {
     fn read_verdict(
         &self,
         manifest: &Manifest,
+        roster_len: usize,
         settings: &HeightSettings,
         ledger: &Ledger,
         verdict: &[u8],
-    ) -> Option<HeightOutcome> {
+    ) -> Option<Conclusion> {
         let outcome = HeightOutcome::of_verdict::<VERDICT_LEN_MAX>(manifest, verdict)?;
         let MethodOutcome::Sparse(own) = &outcome.method else { return None };
         let (plan, decided) = (settings.sparse().plan, self.blobs(settings, ledger));
         let fits = outcome.height == settings.height
             && (own.plan.fragment, own.plan.group_log2) == (plan.fragment, plan.group_log2)
-            && own.counted.iter().all(|(origin, id, _)| decided.contains(&(*origin, *id)));
-        fits.then_some(outcome)
+            && own.counted.iter().all(|(origin, id, _)| decided.contains(&(*origin, *id)))
+            && outcome.is_plausible(manifest, roster_len);
+        fits.then(|| conclusion(manifest, outcome, verdict.into()))
     }
 
     fn applied_blobs(&self, state: &RunState, height: u64) -> Vec<BlobId> {
         let counted = state.outcome(height).into_iter().flat_map(|own| &own.sparse().counted);
         counted.map(|(_, id, _)| *id).collect()
     }
+}
+
+/// The conclusion of a height with this outcome, and these bytes of its `verdict`.
+pub(super) fn conclusion(
+    manifest: &Manifest,
+    outcome: HeightOutcome,
+    verdict: Vec<u8>,
+) -> Conclusion {
+    let sparse = manifest.sparse.as_ref().expect("the run has this method");
+    let own = outcome.sparse();
+    let merge = Merge {
+        records: own.counted.iter().map(|(_, id, weight)| (*id, *weight)).collect(),
+        fragment: own.plan.fragment,
+        group_log2: own.plan.group_log2,
+        power_8: own.power_8(sparse),
+        gain: own.gain,
+        block_clip: own.block_clip(sparse),
+        references: own.references.into(),
+        buffer_octaves: own.buffer_octaves(sparse),
+        steps_done: own.plan.first_step + u64::from(own.plan.steps),
+    };
+    let decision = Arc::new(outcome.decision(manifest, decision::Update::Sparse(merge)));
+    Conclusion { outcome, update: verdict, decision, exclusions: Vec::new() }
 }
 
 impl RunState {

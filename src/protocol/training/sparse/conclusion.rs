@@ -1,6 +1,6 @@
 //! What follows from a decided round, once it is judged: the plan of the round after next, rollbacks, the run's end, and credits.
 
-use super::agreed::Agreed;
+use super::agreed::{Agreed, conclusion};
 use super::decided::Decided;
 use crate::base::id::Origin;
 use crate::protocol::agreed::height::{Conclusion, HeightOutcome, MethodOutcome};
@@ -114,12 +114,8 @@ impl Decided<'_> {
             attendance,
             method: MethodOutcome::Sparse(own),
         };
-        Conclusion {
-            update: judge.chain_bytes(manifest, &outcome),
-            outcome,
-            decision: None,
-            exclusions: Vec::new(),
-        }
+        let verdict = judge.chain_bytes(manifest, &outcome);
+        conclusion(manifest, outcome, verdict)
     }
 
     /// The members' credits after this round. One that was not drawn to send keeps its steps in its residual, so these count.
