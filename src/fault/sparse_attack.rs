@@ -59,6 +59,7 @@ impl ValueAttack {
                 let known = Knowledge {
                     round: job.round,
                     rounds: self.rounds,
+                    weight: self.weight,
                     columns: &columns,
                     model: None,
                 };

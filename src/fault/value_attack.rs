@@ -51,6 +51,8 @@ pub struct ValueAttack {
     pub faulty: usize,
     /// Number of rounds of the run.
     pub rounds: u64,
+    /// The liar's [weight](super::own::own_weight), as the caller has last seen it.
+    pub weight: f64,
     /// The model on flipped labels, for [`FaultKind::LabelFlip`](super::FaultKind::LabelFlip).
     pub flipped: Option<Arc<dyn Objective>>,
     /// What the faulty nodes have measured so far.
@@ -70,6 +72,7 @@ impl ValueAttack {
             let known = Knowledge {
                 round: assignment.round,
                 rounds: self.rounds,
+                weight: self.weight,
                 columns: &Vec::from_iter(assignment.slots.iter().map(column)),
                 model: Some((learner.state(), learner.directions(assignment))),
             };
@@ -244,6 +247,7 @@ mod tests {
                 honest: 2,
                 faulty: 2,
                 rounds: 8,
+                weight: 1.0,
                 flipped: None,
                 own: None,
                 crowds: Arc::clone(&crowds),

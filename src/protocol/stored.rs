@@ -33,7 +33,7 @@ mod tests {
     use crate::consensus::blob::{Blob, BlobId};
     use crate::protocol::agreed::height::{HeightOutcome, MethodOutcome};
     use crate::protocol::message::Response;
-    use crate::protocol::{Config, Input, Offence, Output, Protocol};
+    use crate::protocol::{Config, Entry, Input, Offence, Output, Protocol};
     use crate::run::manifest::{Founders, Manifest};
     use crate::sparse::job::Trained;
     use crate::sparse::settings::Sparse;

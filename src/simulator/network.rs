@@ -50,6 +50,8 @@ pub trait Trainer {
     fn apply(&mut self, node: usize, changes: &[Change]);
     /// Measures the projected gradients of an assignment, by slot, at the node's present model.
     fn measure(&mut self, node: usize, assignment: &Assignment) -> Vec<f64>;
+    /// Lets a liar look at its node's protocol, before it measures.
+    fn observe(&mut self, _node: usize, _protocol: &Protocol) {}
     /// Trains a round of the sparse method.
     fn train(&mut self, node: usize, job: &Job) -> Trained;
     /// Takes a step while the node's last record travels. Returns `false` if the node waits for its next job instead.
@@ -131,6 +133,8 @@ pub struct SimNode {
     copied_log: Vec<Entry>,
     /// Time of a forward pass of a quarter of a minibatch. A probe needs one per slot.
     pub pass_time: Time,
+    /// With SPSA, the time of each row in a probe or a validation. It replaces the time of a pass.
+    pub row_time: Option<Time>,
     /// With SPSA, makes rows costly the first time that they are drawn.
     pub row_cache: Option<RowCache>,
     busy_until: Time,
@@ -226,6 +230,7 @@ impl<T: Trainer> Simulation<T> {
                 stored: BTreeSet::new(),
                 copied_log: Vec::new(),
                 pass_time: Time::from_millis(5),
+                row_time: None,
                 row_cache: None,
                 busy_until: Time::ZERO,
                 loop_until: Time::ZERO,

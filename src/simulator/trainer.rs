@@ -6,12 +6,13 @@ use std::sync::Arc;
 use rumormill::base::id::{NodeId, Round, Slot};
 use rumormill::base::sample::KeyedRng;
 use rumormill::fault::FaultKind;
-use rumormill::fault::own::OwnAttack;
+use rumormill::fault::own::{OwnAttack, own_weight};
 use rumormill::fault::value::{Attacker, Lie};
 use rumormill::fault::value_attack::{Crowds, SIMULATED_MAX, ValueAttack};
 use rumormill::learner::{Change, Learner, Replica, Task};
 use rumormill::model::objective::{BatchedProbes, Objective};
 use rumormill::model::params::State;
+use rumormill::protocol::Protocol;
 use rumormill::run::manifest::Manifest;
 use rumormill::sparse::job::{Job, Trained};
 use rumormill::spsa::rating::job::{Objections, RatingJob};
@@ -165,7 +166,8 @@ impl ModelTrainer {
             simulated,
             honest: count,
             faulty: self.pupils.len() - count,
-            rounds: self.manifest.rounds_total(),
+            rounds: self.manifest.planned_rounds(),
+            weight: 1.0,
             flipped: if lie.kind.flips_labels() { flipped.cloned() } else { None },
             crowds: Arc::clone(&self.crowds),
             own,
@@ -289,6 +291,12 @@ impl Trainer for ModelTrainer {
 
     fn validate(&mut self, node: usize, taken_back: &[Change]) -> Option<f64> {
         Some(self.exaggeration(node) * self.learners[node].validate(taken_back)?)
+    }
+
+    fn observe(&mut self, node: usize, protocol: &Protocol) {
+        if let Some(lie) = &mut self.lies[node] {
+            lie.weight = own_weight(protocol);
+        }
     }
 
     fn trail(&mut self, node: usize, trail: &Trail) {

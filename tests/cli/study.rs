@@ -52,6 +52,37 @@ fn the_defense_holds_where_the_mean_fails_and_the_kept_command_repeats_the_study
 }
 
 #[test]
+fn a_costly_loss_gets_short_records_for_its_simulated_time_and_the_kept_command_repeats_it() {
+    let home = Home::new();
+    let flags = "study --model softmax --nodes 4 --family complete --liars 0 --seeds 1";
+    let said = home.run(&format!("{flags} --row-ms 4 --seconds 40 --out first"), 0);
+    let plan = "at 4 ms per row, which is about 100 records of 24 probes on 4 rows";
+    assert!((said.stdout + &said.stderr).contains(plan));
+    let table = read(&home, "first/runs.csv");
+    let mut runs = csv::Reader::from_reader(table.as_bytes());
+    let rounds = runs.headers().unwrap().iter().position(|name| name == "rounds").unwrap();
+    for run in runs.records() {
+        let rounds: u64 = run.unwrap()[rounds].parse().unwrap();
+        assert!((70..=110).contains(&rounds), "{table}");
+    }
+    let command = read(&home, "first/command.txt");
+    home.run(command.trim().strip_prefix("rumormill ").unwrap(), 0);
+    assert_eq!(read(&home, "study/runs.csv"), table);
+
+    for (wrong, cause) in [
+        ("--row-ms 4", "--seconds"),
+        ("--seconds 40", "needs --row-ms"),
+        ("--row-ms 0 --seconds 40", "must be from"),
+        ("--row-ms 0.001 --seconds 400", "would not count this loss as costly"),
+        ("--row-ms 4 --seconds 40 --method sparse", "needs --method spsa"),
+        ("--row-ms 4 --seconds 40 --real", "--real"),
+    ] {
+        let said = home.run(&format!("{flags} {wrong}"), 2).stderr;
+        assert!(said.contains(cause), "{wrong}: {said}");
+    }
+}
+
+#[test]
 fn a_search_finds_the_hub_of_a_star_and_the_limit_of_consensus() {
     let home = Home::new();
     let flags = "--nodes 4 --attacks silent --seeds 1 --check --family";
@@ -149,6 +180,23 @@ fn lines_stay_short_with_many_liars() {
     let ended = Home::new().run(&format!("{QUICK} {flags}"), 0);
     assert!(ended.stderr.contains("(attacked 6:sign-flip, seed 1)"), "{}", ended.stderr);
     assert!(ended.stdout.contains("The 6 faulty nodes had no weight in"), "{}", ended.stdout);
+}
+
+/// The liar sends its weight to a file.
+#[test]
+#[ignore = "tools: needs Python with NumPy"]
+fn an_own_attack_learns_when_it_has_lost_its_weight() {
+    let home = Home::new();
+    let attack = "def attack(honest, weight):
+    with open('weights', 'a') as file:
+        print(weight, file=file)
+    return -honest.mean(0)
+";
+    fs::write(home.path("own.py"), attack).unwrap();
+    answer(&home, OWN, 0);
+    let weights = read(&home, "weights");
+    let weights: Vec<f64> = weights.lines().map(|line| line.parse().unwrap()).collect();
+    assert!(weights[0] == 1.0 && weights.contains(&0.0), "{weights:?}");
 }
 
 const OWN: &str = "--nodes 4 --faulty 1:own.py --seeds 1";

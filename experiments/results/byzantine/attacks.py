@@ -11,10 +11,13 @@ from pathlib import Path
 ATTACKS = """sign-flip foe alie label-flip mimic random clique mirror frame turncoat relapse push inflate shrink rattle two-friends
 undertow anchor anchor:0.25 ambush credit pump sway turns scapegoat ballast ascent ascent:0.4 disguise"""
 
+# The files in `liars/`. They need softmax regression on the images that the variable IMAGES names.
+FILES = "exact_ascent steady unlearn two_victims edge trap steer heist"
+
 # The number of nodes and of liars, and the flag for their shards.
 CASES = {
     f"{nodes}-{shards}": (nodes, liars, "--shards=iid" if shards == "iid" else f"--dirichlet={shards}")
-    for nodes, liars in [(7, 2), (10, 3), (40, 13)]
+    for nodes, liars in [(7, 2), (10, 3), (16, 3), (16, 5), (40, 13), (64, 12)]
     for shards in ["iid", "1", "0.1"]
 }
 
@@ -38,7 +41,7 @@ def print_runs(runs: list[Row], with_header: bool) -> None:
     table = csv.DictWriter(sys.stdout, COLUMNS.split(), lineterminator="\n", extrasaction="ignore")
     if with_header:
         table.writeheader()
-    table.writerows(runs)
+    table.writerows({**run, "attack": Path(run["attack"]).name} for run in runs)
     sys.stdout.flush()
 
 
@@ -47,9 +50,12 @@ def main() -> None:
     parser.add_argument("program", type=os.path.abspath, help="the path of rumormill")
     parser.add_argument("cases", nargs="+", choices=CASES)
     parser.add_argument("--attacks", nargs="+", default=ATTACKS.split())
+    parser.add_argument("--files", action="store_true", help="also try the attacks in liars/")
     parser.add_argument("--seed", type=int, default=401, help="the first of the three seeds")
     parser.add_argument("--repeated", type=int, default=4, help="the number of attacks that get three seeds")
     args, flags = parser.parse_known_args()
+    if args.files:
+        args.attacks += [str(Path(__file__).resolve().parent / "liars" / f"{name}.py") for name in FILES.split()]
     for case in args.cases:
         runs = study(args.program, case, args.attacks, range(args.seed, args.seed + 1), flags)
         attacked = sorted((run for run in runs if run["run"] == "attacked"), key=lambda run: float(run["score"]))

@@ -43,7 +43,7 @@ def main() -> None:
         scores = {run["attack"]: float(run["score"]) for run in runs if run["run"] == "attacked"}
         worst = sorted((min(family, key=scores.__getitem__) for family in families), key=scores.__getitem__)[:3]
         runs += study(args.program, args.case, worst, range(args.seed, args.seed + 3), flags)
-        print_runs([{**run, "attack": Path(run["attack"]).name} for run in runs], with_header=True)
+        print_runs(runs, with_header=True)
 
 
 if __name__ == "__main__":

@@ -3,6 +3,7 @@
 use std::time::Instant;
 
 use rumormill::base::id::NodeId;
+use rumormill::fault::own::own_weight;
 use rumormill::protocol::message::Request;
 use rumormill::protocol::{Entry, Event, Input, Output};
 use tracing::{debug, warn};
@@ -101,7 +102,12 @@ impl Daemon {
                     return Ok(Some(Input::SyncFailed { from }));
                 }
             }
-            Output::Measure(assignment) => self.compute.trainer.measure(assignment),
+            Output::Measure(assignment) => {
+                if self.protocol.manifest().lab {
+                    self.compute.trainer.note_weight(own_weight(&self.protocol));
+                }
+                self.compute.trainer.measure(assignment);
+            }
             Output::Distance => self.compute.trainer.distance(),
             Output::Validate(taken_back) => self.compute.trainer.validate(taken_back),
             Output::Rate(job) => self.compute.trainer.rate(job),

@@ -7,4 +7,4 @@ pub mod roles;
 mod run;
 
 pub use predecessor::Predecessor;
-pub use run::{Faults, FoundersRows, RunDescription, TaskName};
+pub use run::{Faults, FoundersRows, RunDescription, TaskName, Timing};

@@ -11,6 +11,7 @@ use rumormill::data::shard::Shards;
 use rumormill::data::{Dataset, SCORES};
 use rumormill::model::objective::{ModelSpec, language};
 use rumormill::run::manifest::{Admission, MethodKind, Width};
+use rumormill::spsa::costly::CallCost;
 use rumormill::subspace::learning_rate::{LocalStepsChoice, StepChoice};
 use smart_default::SmartDefault;
 
@@ -24,6 +25,18 @@ use crate::config::node_settings::NodeSettings;
 use crate::config::settings::Given;
 use crate::console::usage;
 use crate::loss::LossObjective;
+
+/// Where the time of a loss comes from. Unless it is measured, a seed repeats the run.
+#[derive(Clone, Copy, Debug, Default)]
+pub enum Timing {
+    /// This machine times the user's loss.
+    #[default]
+    Measured,
+    /// The loss counts as cheap.
+    Untimed,
+    /// Any model has this cost, and each member has a machine of its own.
+    Simulated(CallCost),
+}
 
 /// What a new run is to be: its model, rows, graph, faults, length and method. `None` leaves a
 /// choice to the defaults, which follow from the data and from measurements.
@@ -80,8 +93,8 @@ pub struct RunDescription {
     pub evaluations: Option<u64>,
     /// With `rounds`: the rows that no member trains on, and whose loss ends the run sooner.
     pub validation_rows: Option<u32>,
-    /// Whether the plan must not depend on how long a loss takes, so that a seed repeats the run.
-    pub is_untimed: bool,
+    /// How long a loss takes. The plan of SPSA follows from that.
+    pub timing: Timing,
 
     // The method.
     /// How members train, and what they send.

@@ -18,25 +18,19 @@ use crate::prepare::prepared::{Prepared, cores};
 const TIMINGS: usize = 3;
 
 impl Prepared {
-    /// Gives the run the plan for a costly loss, if it has one.
-    ///
-    /// # Errors
-    /// The loss fails.
-    pub(super) fn plan_for_cost(&mut self, budget: Budget, chosen: Chosen) -> Result<()> {
-        let cost = busy("timing the loss", || self.call_cost())?;
-        self.works()?;
+    /// Gives the run the plan for a loss of this `cost`, if that is costly.
+    pub(super) fn plan_for_cost(&mut self, cost: CallCost, budget: Budget, chosen: Chosen) {
         if costly::plan(&mut self.manifest, cost, budget, chosen) {
             self.note_cost(cost);
         } else if let Some(settings) = self.manifest.spsa.filter(|spsa| !spsa.fixed) {
             let committee = size::is_cheap(&self.manifest, cost.record_s(0, settings.rows));
             self.manifest.spsa = Some(Spsa { committee, ..settings });
         }
-        Ok(())
     }
 
     /// Measures how long this machine needs for a record of a costly loss.
     pub(super) fn time_costly_record(&mut self) -> Result<()> {
-        self.note_cost(busy("timing the loss", || self.call_cost())?);
+        self.note_cost(self.call_cost()?);
         Ok(())
     }
 
@@ -60,8 +54,18 @@ impl Prepared {
         Ok(())
     }
 
+    /// Measures what a call of the loss takes on this machine.
+    ///
+    /// # Errors
+    /// The loss fails.
+    pub(super) fn call_cost(&self) -> Result<CallCost> {
+        let cost = busy("timing the loss", || self.time_calls())?;
+        self.works()?;
+        Ok(cost)
+    }
+
     /// Times calls with few rows and with a quarter of a minibatch.
-    fn call_cost(&self) -> Result<CallCost> {
+    fn time_calls(&self) -> Result<CallCost> {
         let objective = self.task.objective()?;
         let population = self.task.population;
         let mut scratch = Scratch::default();

@@ -15,7 +15,7 @@ use rumormill::run::manifest::MethodKind;
 use rumormill::subspace::learning_rate::StepChoice;
 
 use crate::config::gradient::GradientChoice;
-use crate::description::{RunDescription, TaskName};
+use crate::description::{RunDescription, TaskName, Timing};
 use crate::loss::CALL_ROWS_MAX;
 use crate::prepare::language::folder_bytes;
 use crate::prepare::prepared::{Loaded, Prepared};
@@ -272,6 +272,8 @@ impl Length {
             // A probe has a quarter of these rows. More than the loss has would only repeat them.
             _ if asked.loss.is_some() => rows.saturating_mul(4).min(CALL_ROWS_MAX) as u32,
             ModelSpec::Program { .. } => crate::prepare::program::BATCH,
+            // It stands in for a user's program.
+            _ if matches!(asked.timing, Timing::Simulated(_)) => crate::prepare::program::BATCH,
             // More rows than a small table has would only repeat them.
             _ if is_chosen(asked) && asked.rounds.is_none() => rows.clamp(1, 256) as u32,
             _ => 256,

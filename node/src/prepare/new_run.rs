@@ -27,7 +27,7 @@ use crate::config::busy::busy;
 use crate::config::gradient::GradientChoice;
 use crate::config::look::look;
 use crate::console::{refuse_if, usage};
-use crate::description::{Faults, RunDescription};
+use crate::description::{Faults, RunDescription, Timing};
 use crate::loss::{Loss, LossObjective};
 use crate::prepare::defaults::{self, Length};
 use crate::prepare::lab::fits;
@@ -243,7 +243,10 @@ impl RunDescription {
             }
         }
         let gradient_s = round_s(&run.spec, run.measuring_s, nodes);
-        if let Some(limit_s) = defaults::time_limit_s(self, &run, gradient_s) {
+        if let (Timing::Simulated(_), Some(limit_s)) = (self.timing, self.seconds) {
+            // Preparations take no simulated time.
+            run.limit_time(limit_s, 0.0, 0.0);
+        } else if let Some(limit_s) = defaults::time_limit_s(self, &run, gradient_s) {
             let all_s = *run.evaluation_s.insert(run.time_evaluation()?);
             let turns = processes.div_ceil(cores()) as f64;
             let again_s = turns * (loading_s + 2.0 * round_s(&run.spec, run.measuring_s, 1));

@@ -7,14 +7,14 @@ use rumormill::data::shard::Shards;
 use rumormill::model::direction::Basis;
 use rumormill::model::objective::{Goals, ModelSpec};
 use rumormill::run::manifest::{Manifest, SEATS, Spsa, Width};
-use rumormill::spsa::costly::{Budget, Chosen};
+use rumormill::spsa::costly::{Budget, CallCost, Chosen};
 use rumormill::spsa::row_parts;
 use rumormill::spsa::size::{self, RoundPlan};
 use rumormill::spsa::width::Trials;
 
 use crate::config::busy::busy;
 use crate::console::refuse_if;
-use crate::description::RunDescription;
+use crate::description::{RunDescription, Timing};
 use crate::prepare::defaults::{ENDLESS, LANGUAGE_S};
 use crate::prepare::prepared::Prepared;
 
@@ -43,7 +43,10 @@ impl RunDescription {
                 "--probes is {probes}, but a round has only {slots} directions (--slots-per-round); use at most that many"
             ),
         )?;
-        let row_s = size::modelled_row_s(&**run.task.objective()?);
+        let row_s = match self.timing {
+            Timing::Simulated(_) => None,
+            Timing::Measured | Timing::Untimed => size::modelled_row_s(&**run.task.objective()?),
+        };
         // A linear probe's time goes into the hidden states of new rows. Fewer probes would only waste these.
         let all = run.spec.is_linear_probe().then(|| u16::try_from(slots).unwrap_or(u16::MAX));
         let mut settings = size::settings(&run.manifest, row_s, self.probes.or(all));
@@ -52,8 +55,13 @@ impl RunDescription {
             settings.rows = run.manifest.batch / 4;
         }
         run.manifest.spsa = Some(settings);
-        if (run.spec.is_users() || probes_whole_model(run)) && !self.is_untimed {
-            self.plan_for_cost(run, nodes)?;
+        match self.timing {
+            Timing::Measured if run.spec.is_users() || probes_whole_model(run) => {
+                let cost = run.call_cost()?;
+                self.plan_for_cost(run, cost, nodes);
+            }
+            Timing::Simulated(cost) => self.plan_for_cost(run, cost, 1),
+            Timing::Measured | Timing::Untimed => {}
         }
         let settings = run.manifest.spsa.expect("it was set just now");
         let width = match run.spec.is_users() {
@@ -86,8 +94,9 @@ impl RunDescription {
         }
     }
 
-    /// Gives a run the plan for a costly loss, if it has one. This number of `nodes` take turns on this machine.
-    fn plan_for_cost(&self, run: &mut Prepared, nodes: usize) -> Result<()> {
+    /// Gives a run the plan for a loss of this `cost`, if that is costly. This number of `nodes` take
+    /// turns on one machine.
+    fn plan_for_cost(&self, run: &mut Prepared, cost: CallCost, nodes: usize) {
         let (is_language, predicts) = match &run.spec {
             ModelSpec::Language(language) => (true, language.task.predicts()),
             _ => (false, false),
@@ -103,14 +112,13 @@ impl RunDescription {
             rows: self.batch.is_some() || predicts,
             validation: self.validation_rows.is_some(),
         };
-        run.plan_for_cost(budget, chosen)?;
+        run.plan_for_cost(cost, budget, chosen);
         if run.manifest.costly().is_some() && budget.is_time() {
             run.manifest.rounds = ENDLESS;
         }
         if let Some(rounds) = self.rounds_per_height {
             run.manifest.rounds_per_height = rounds;
         }
-        Ok(())
     }
 }
 

@@ -15,12 +15,16 @@ use crate::jobs::local::args::LocalArgs;
 use crate::program::python::Interpreter;
 
 /// The flags of `local` that a study lacks. It keeps no model, has no page, and must be repeatable.
-const LOCAL_ONLY: &str = "algorithm baseline processes without_run export trace page no_page ui tensorboard seconds \
+const LOCAL_ONLY: &str = "algorithm baseline processes without_run export trace page no_page ui tensorboard \
     script reward minimize sigma evaluations workers call_timeout precision unit_ms \
     exchange_factor margin penalty smoothness momentum";
 
 /// The defaults that a study writes down, so that a later release can repeat it.
-const KEPT_DEFAULTS: [&str; 6] = ["method", "rates", "rounds", "seed", "seeds", "max_cost"];
+const KEPT_DEFAULTS: [&str; 5] = ["method", "rates", "seed", "seeds", "max_cost"];
+
+/// The range of a row's simulated time, in milliseconds.
+const ROW_MS_MIN: f64 = 0.001;
+const ROW_MS_MAX: f64 = 10_000.0;
 
 /// The papers' attacks, those that adapt to the defense, and two on the protocol.
 const USUAL_ATTACKS: [&str; 13] = [
@@ -64,6 +68,10 @@ pub(crate) struct StudyArgs {
     /// Use real sockets instead of the simulator
     #[arg(long)]
     pub real: bool,
+    /// Simulate a costly loss, which takes this many milliseconds for each row. The runs get the probes, heights and
+    /// learning rate that hosts with such a loss would get
+    #[arg(long, value_name = "MS", requires = "seconds", conflicts_with_all = ["real", "rounds"])]
+    pub row_ms: Option<f64>,
     /// The attacks that are tried without --faulty, separated by commas: KIND[:FACTOR], or a Python
     /// file
     #[arg(long, value_delimiter = ',', default_values = USUAL_ATTACKS, conflicts_with = "faulty")]
@@ -134,6 +142,18 @@ impl StudyArgs {
             "the limit of --check must be a number above 0, such as 2 for two points of accuracy",
         )?;
         refuse_if(
+            self.row_ms.is_some_and(|ms| !(ROW_MS_MIN..=ROW_MS_MAX).contains(&ms)),
+            format!("--row-ms must be from {ROW_MS_MIN} to {ROW_MS_MAX}"),
+        )?;
+        refuse_if(
+            self.row_ms.is_some() && !self.local.run.is_spsa(),
+            "--row-ms needs --method spsa, since only that has a plan for a costly loss",
+        )?;
+        refuse_if(
+            self.local.run.seconds.is_some() && self.row_ms.is_none(),
+            "in a study, --seconds is simulated time, and needs --row-ms; otherwise, use --rounds",
+        )?;
+        refuse_if(
             self.local.quic && !self.real,
             "--quic needs --real, because the simulator has no sockets",
         )?;
@@ -201,8 +221,11 @@ impl StudyArgs {
             let Some((long, source)) = flag.get_long().zip(given.value_source(id)) else {
                 continue;
             };
-            let is_kept =
-                KEPT_DEFAULTS.contains(&id) || (id == "attacks" && self.local.faulty.is_empty());
+            let is_kept = match id {
+                "attacks" => self.local.faulty.is_empty(),
+                "rounds" => self.row_ms.is_none(),
+                _ => KEPT_DEFAULTS.contains(&id),
+            };
             if OTHERS.contains(&id) || (source == ValueSource::DefaultValue && !is_kept) {
                 continue;
             }
@@ -238,6 +261,7 @@ impl Args for LocalFlags {
                 .hide_default_value(false)
                 .help("Rates of the edges: optimal (after DADAO), uniform, or file"),
             "rounds" => flag.default_value("200").help("Length of each run, in gradients per node"),
+            "seconds" => flag.help("With --row-ms: the simulated length of each run"),
             "seed" => flag.default_value("1").help("The first seed. It also draws a random graph"),
             "nodes" => flag.help("Number of nodes [default: 8, or those of --topology]"),
             "timeout" => flag.help("Stop after this number of seconds, and keep the finished runs"),

@@ -9,6 +9,7 @@ use parking_lot::Mutex;
 use rumormill::aggregation::{Mean, Rule};
 use rumormill::data::shard::Shards;
 use rumormill::run::manifest::{Founders, Manifest};
+use rumormill::spsa::costly::CallCost;
 use rumormill::spsa::size::RoundPlan;
 use rumormill_topology::Topology;
 
@@ -18,7 +19,8 @@ use super::python::PythonRule;
 use super::rule::StudyRule;
 use super::trial::{Kind, Trial, Variant};
 use super::{real, simulated};
-use crate::console::usage;
+use crate::console::{refuse_if, usage};
+use crate::description::Timing;
 use crate::description::roles::Attack;
 use crate::jobs::local::args::LocalArgs;
 use crate::jobs::local::plan::LocalPlan;
@@ -125,7 +127,11 @@ impl Runner {
         }
         // As in `local`, SPSA has MoNNA without audits.
         run.is_defended = !run.is_spsa();
-        run.is_untimed = true;
+        run.timing = Timing::Untimed;
+        if let Some(row_ms) = self.args.row_ms {
+            run.timing = Timing::Simulated(CallCost { call_s: 0.0, row_s: row_ms / 1000.0 });
+            run.rounds = None;
+        }
         if run.is_spsa() {
             // With the mean, members would otherwise probe a third as often.
             run.redundancy.get_or_insert(Rule::Nna.usual_redundancy());
@@ -135,6 +141,10 @@ impl Runner {
         let founders = Founders::Members((0..self.topology.node_count()).map(id).collect());
         let mut plan = LocalPlan::new(&args, &self.topology, founders)?;
         let manifest = &mut plan.prepared.manifest;
+        refuse_if(
+            self.args.row_ms.is_some() && manifest.costly().is_none(),
+            "hosts would not count this loss as costly; raise --row-ms, lower --seconds, or leave both out",
+        )?;
         manifest.lab = true;
         if self.own_rule(variant).is_some() {
             share_all_directions(manifest)?;

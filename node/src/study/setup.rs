@@ -7,6 +7,7 @@ use std::sync::Arc;
 use anyhow::Result;
 use rumormill::model::objective::Split;
 use rumormill::run::manifest::Manifest;
+use rumormill::spsa::size::RoundPlan;
 use rumormill_topology::format::write_with_labels;
 
 use super::design::{Design, Question};
@@ -15,7 +16,7 @@ use super::judgment::Criterion;
 use super::python::sources;
 use super::runner::Runner;
 use super::trial::{Trial, Variant};
-use crate::console::{refuse_if, subject, usage};
+use crate::console::{refuse_if, span, subject, usage};
 use crate::description::roles::{Attack, Liars, Nodes, Role, cast};
 use crate::jobs::local::links;
 use crate::prepare::lab::fits;
@@ -175,12 +176,22 @@ pub(super) fn description(runner: &Runner) -> Result<String> {
     let manifest = runner.first_plan(Variant::default())?.prepared.manifest;
     let outages = runner.outages.iter().map(|outage| outage.statement(topology));
     let troubles = links::statement(topology).into_iter().chain(outages);
+    let plan = RoundPlan::new(&manifest, topology.node_count(), None);
+    let length = match (args.row_ms, manifest.time_limit_s(), plan) {
+        (Some(row_ms), Some(limit_s), Some(plan)) => format!(
+            "{} at {row_ms} ms per row, which is about {} records of {} probes on {} rows",
+            span(limit_s),
+            manifest.planned_rounds(),
+            plan.table.probes(),
+            plan.rows
+        ),
+        _ => format!("{} gradients per node", args.local.run.rounds.unwrap_or(manifest.rounds)),
+    };
     Ok(format!(
-        "{} nodes, {} edges; {}; {} gradients per node; {} {}; {}{}",
+        "{} nodes, {} edges; {}; {length}; {} {}; {}{}",
         topology.node_count(),
         topology.edge_count(),
         subject(&manifest.model, &manifest.data),
-        args.local.run.rounds.unwrap_or(manifest.rounds),
         args.seeds,
         if args.seeds == 1 { "seed" } else { "seeds" },
         if args.real { "real sockets" } else { "simulated network" },

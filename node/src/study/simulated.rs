@@ -22,6 +22,7 @@ use super::outage::{Outage, Schedule};
 use crate::config::emulation::Impairment;
 use crate::daemon::report::standstill::Standstill;
 use crate::daemon::report::treatment::Observer;
+use crate::description::Timing;
 use crate::jobs::local::links::standstill_limit;
 use crate::jobs::local::plan::LocalPlan;
 use crate::prepare::lab::Lab;
@@ -61,7 +62,11 @@ pub(super) fn run_with_outages(
     outages: &[Outage],
     is_stopped: &dyn Fn() -> bool,
 ) -> Result<Outcome> {
-    let round_s = STEP_S * f64::from(plan.prepared.manifest.local_steps());
+    let manifest = &plan.prepared.manifest;
+    let round_s = match manifest.time_limit_s() {
+        Some(limit_s) if manifest.costly().is_some() => limit_s / manifest.planned_rounds() as f64,
+        _ => STEP_S * f64::from(manifest.local_steps()),
+    };
     let limit = standstill_limit(&plan.args, &plan.topology, round_s, STANDSTILL_S);
     // A node that returns reads its log.
     let mut network = network_with(plan, |network| network.keeps_logs = !outages.is_empty())?;
@@ -100,7 +105,13 @@ pub fn network_with(plan: &LocalPlan, change: impl FnOnce(&mut Network)) -> Resu
         trainer(plan)?,
     );
     network.keeps_logs = false;
-    if let Some(row_s) = manifest.spsa.and(modelled_row_s(&**plan.prepared.task.objective()?)) {
+    if let Timing::Simulated(cost) = plan.args.run.timing {
+        for node in &mut network.nodes {
+            node.row_time = Some(Time::from_secs_f64(cost.row_s));
+        }
+    } else if let Some(row_s) =
+        manifest.spsa.and(modelled_row_s(&**plan.prepared.task.objective()?))
+    {
         for node in &mut network.nodes {
             node.pass_time = Time::from_secs_f64(row_s * f64::from(manifest.batch.div_ceil(4)));
         }
@@ -194,12 +205,14 @@ fn follow(
     let mut standstills = Vec::from_iter(network.nodes.iter().map(|_| Standstill::new(limit)));
     let mut observer = Observer::default();
     let mut curve = vec![(0, score(network, honest[0]))];
+    let usual_slice = if network.manifest.spsa.is_some() { SPSA_SLICE } else { SLICE };
+    let slice = usual_slice.max(network.nodes[0].row_time.unwrap_or_default());
     let mut until = Time::ZERO;
     loop {
         if is_stopped() {
             return Outcome { end: End::Stopped, ..Outcome::default() };
         }
-        until = until + if network.manifest.spsa.is_some() { SPSA_SLICE } else { SLICE };
+        until = until + slice;
         network.run(until);
         let up = Vec::from_iter(
             honest.iter().copied().filter(|&node| network.nodes[node].protocol.is_some()),
@@ -225,7 +238,10 @@ fn follow(
         let witness = network.protocol(first);
         observer.observe(witness);
         let rounds = witness.training().round().0;
-        let all = witness.state().rounds(&network.manifest);
+        let mut all = witness.state().rounds(&network.manifest);
+        if network.manifest.costly().is_some() {
+            all = all.min(network.manifest.planned_rounds());
+        }
         let stride = all.div_ceil(CURVE_POINTS);
         if !goes_on || rounds >= curve[curve.len() - 1].0 + stride {
             curve.pop_if(|(last, _)| *last == rounds);

@@ -96,6 +96,14 @@ impl Manifest {
         self.spsa.is_some()
     }
 
+    /// The rounds that the run is meant to have. A costly loss may have time for fewer or more.
+    pub fn planned_rounds(&self) -> u64 {
+        match self.costly() {
+            Some(costly) if self.time_limit_ms > 0 => self.rounds_total().min(costly.rounds.into()),
+            _ => self.rounds_total(),
+        }
+    }
+
     /// The settings for a costly loss, if the run has SPSA and such a loss.
     pub fn costly(&self) -> Option<Costly> {
         self.spsa?.costly

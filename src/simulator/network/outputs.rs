@@ -88,6 +88,9 @@ impl<T: Trainer> Simulation<T> {
                 }
                 Output::Trail(trail) => self.trainer.trail(node, &trail),
                 Output::Measure(assignment) => {
+                    if let Some(protocol) = &self.nodes[node].protocol {
+                        self.trainer.observe(node, protocol);
+                    }
                     let grads = self.trainer.measure(node, &assignment);
                     self.measured(node, assignment, grads);
                 }
@@ -100,15 +103,18 @@ impl<T: Trainer> Simulation<T> {
                     let rows = f64::from(job.rows) / f64::from(self.manifest.batch.div_ceil(4));
                     let passes =
                         (job.records.len() + 1) as f64 * rows * self.trainer.plain_pass_factor();
-                    self.compute(node, passes.ceil() as u64, Input::Rated(objections));
+                    let rows = (job.records.len() as u64 + 1) * u64::from(job.rows);
+                    self.compute_rows(node, passes.ceil() as u64, rows, Input::Rated(objections));
                 }
                 Output::Distance => {
                     let distance = self.trainer.distance(node);
-                    self.compute(node, 1, Input::Distance(distance));
+                    self.compute_rows(node, 1, 0, Input::Distance(distance));
                 }
                 Output::Validate(taken_back) => {
                     let loss = self.trainer.validate(node, &taken_back);
-                    self.compute(node, 1, Input::Validated(loss));
+                    let watched = self.manifest.costly().map_or(0, |costly| costly.watched_rows);
+                    let rows = self.manifest.validation_rows.max(watched);
+                    self.compute_rows(node, 1, rows.into(), Input::Validated(loss));
                 }
                 Output::Apply(changes) => {
                     self.train_ahead(node);
@@ -182,7 +188,9 @@ impl<T: Trainer> Simulation<T> {
     fn measured(&mut self, node: usize, assignment: Assignment, grads: Vec<f64>) {
         let passes = passes(&assignment, &self.manifest);
         self.fill_cache(node, &assignment);
-        self.compute(node, passes, Input::Gradients { assignment, grads });
+        let [forward, _] = assignment.passes(&self.manifest);
+        let rows = forward * u64::from(assignment.spsa_rows.unwrap_or(0));
+        self.compute_rows(node, passes, rows, Input::Gradients { assignment, grads });
     }
 
     /// Lets a node compute the rows of an assignment that are not in its cache yet, if it has one.
@@ -199,8 +207,19 @@ impl<T: Trainer> Simulation<T> {
 
     /// Schedules a result for the time when the node's CPU has finished it.
     pub(super) fn compute(&mut self, node: usize, passes: u64, result: Input) {
+        self.compute_for(node, Time(self.nodes[node].pass_time.0 * passes), result);
+    }
+
+    /// Like [`Simulation::compute`], but a node whose rows have a time pays for these `rows`.
+    fn compute_rows(&mut self, node: usize, passes: u64, rows: u64, result: Input) {
+        match self.nodes[node].row_time {
+            Some(row_time) => self.compute_for(node, Time(row_time.0 * rows), result),
+            None => self.compute(node, passes, result),
+        }
+    }
+
+    fn compute_for(&mut self, node: usize, took: Time, result: Input) {
         let host = &mut self.nodes[node];
-        let took = Time(host.pass_time.0 * passes);
         host.busy_until = host.busy_until.max(self.now).max(host.loop_until) + took;
         host.worked = host.worked + took;
         let (due, life) = (host.busy_until, host.life);

@@ -75,6 +75,8 @@ pub struct Quality {
 pub trait Measurement: Send {
     /// See [`Learner::measure`].
     fn measure(&mut self, learner: &mut Learner, assignment: &Assignment) -> Vec<f64>;
+    /// Takes the weight that the defense has last given this node.
+    fn note_weight(&mut self, weight: f64);
     /// See [`Learner::rate`].
     fn rate(&mut self, job: &RatingJob) -> Objections;
     /// See [`Learner::train`].
@@ -97,6 +99,7 @@ enum TrainerJob {
     Script(ScriptEvent),
     Compute(Computation),
     MeasureWith(Option<Box<dyn Measurement>>),
+    NoteWeight(f64),
     Report(oneshot::Sender<ModelReport>, Option<Keep>),
     Quality(oneshot::Sender<Quality>),
 }
@@ -181,6 +184,11 @@ impl Trainer {
     /// From now on, minibatches are drawn from these rows.
     pub fn set_rows(&self, rows: Arc<Vec<u32>>) {
         self.send(TrainerJob::Compute(Computation::Rows(rows)));
+    }
+
+    /// See [`Measurement::note_weight`].
+    pub fn note_weight(&self, weight: f64) {
+        self.send(TrainerJob::NoteWeight(weight));
     }
 
     /// From now on, measures the node's own projected gradients in another way, or with `None` in the usual one.
@@ -409,6 +417,7 @@ impl TrainerThread {
             }
             TrainerJob::Compute(computation) => return self.compute(computation),
             TrainerJob::MeasureWith(measurement) => self.measurement = measurement,
+            TrainerJob::NoteWeight(weight) => self.measurement.as_mut()?.note_weight(weight),
             TrainerJob::Report(reply, keep) => {
                 let report = self.report();
                 keep.into_iter().for_each(|keep| keep(self.replica().state(), &report.test));

@@ -216,7 +216,8 @@ impl Faults {
             simulated: simulated.collect(),
             honest: honest.len(),
             faulty: lab.colluders.len().max(1),
-            rounds: protocol.manifest().rounds_total(),
+            rounds: protocol.manifest().planned_rounds(),
+            weight: 1.0,
             flipped,
             crowds: Arc::clone(&lab.crowds),
             own: lab.own_attack.clone(),
@@ -227,6 +228,10 @@ impl Faults {
 impl Measurement for ValueAttack {
     fn measure(&mut self, learner: &mut Learner, assignment: &Assignment) -> Vec<f64> {
         ValueAttack::measure(self, learner, assignment)
+    }
+
+    fn note_weight(&mut self, weight: f64) {
+        self.weight = weight;
     }
 
     fn rate(&mut self, job: &RatingJob) -> Objections {

@@ -23,6 +23,9 @@ pub struct Defense {
     /// Whether a liar is left out only once it harms the others, as when sites have other classes.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub needs_harm: bool,
+    /// Whether records are too short to show a liar, and no audit repeats them.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub has_few_probes: bool,
 }
 
 impl Defense {
@@ -37,6 +40,7 @@ impl Defense {
             by,
             is_bounded: manifest.is_black_box(),
             needs_harm: manifest.sparse.as_ref().is_some_and(|it| it.fit.has_other_classes()),
+            has_few_probes: manifest.costly().is_some() && manifest.subspace.audit_permille == 0,
         }
     }
 
@@ -64,6 +68,11 @@ impl fmt::Display for Defense {
                 "leaves out up to {updates} of its members for lying, by {by}, but only once they \
                  harm the others: sites have other classes, so a gentle liar costs accuracy unnamed"
             ),
+            _ if self.has_few_probes => write!(
+                f,
+                "leaves out up to {updates} of its members for lying, by {by}, but the few probes of a \
+                 costly loss hide much: a liar can cost ten points of accuracy unnamed"
+            ),
             1 => write!(f, "withstands 1 lying member, by {by}"),
             _ => write!(f, "withstands {updates} lying members, by {by}"),
         }?;
@@ -83,8 +92,9 @@ mod tests {
     use rumormill::aggregation::Rule;
 
     use super::*;
-    use rumormill::run::manifest::Subspace;
+    use rumormill::run::manifest::{Costly, MethodKind, Spsa, Subspace};
     use rumormill::sparse::settings::Sparse;
+    use rumormill::spsa::size;
 
     #[test]
     fn the_defense_follows_the_members() {
@@ -110,6 +120,24 @@ mod tests {
             ..run
         };
         assert!(text(&blind, 7, 7).ends_with("plain mean of all updates, so no member may lie"));
+    }
+
+    #[test]
+    fn a_costly_run_claims_to_withstand_liars_only_with_audits() {
+        let text = |audit_permille| {
+            let subspace = Subspace {
+                selection: Rule::Nna,
+                redundancy: 3,
+                audit_permille,
+                ..Subspace::default()
+            };
+            let mut run = Manifest { method: MethodKind::Spsa, subspace, ..Manifest::template() };
+            let costly = Some(Costly { rounds: 600, watched_rows: 32 });
+            run.spsa = Some(Spsa { costly, ..size::settings(&run, None, None) });
+            Defense::new(&run, 7, 7).to_string()
+        };
+        assert!(text(50).starts_with("withstands 2 lying members"));
+        assert!(text(0).starts_with("leaves out up to 2") && text(0).contains("few probes"));
     }
 
     #[test]

@@ -21,6 +21,7 @@ impl OwnAttack for PythonAttack {
         let keywords = json!({
             "round": known.round.0,
             "rounds": known.rounds,
+            "weight": known.weight,
             "liar": self.liar,
             "liars": self.liars,
             "columns": hexadecimal(numbers.as_flattened()),
