@@ -3,6 +3,7 @@
 use crate::base::id::Round;
 use crate::model::params::State;
 use crate::protocol::Protocol;
+use crate::run::manifest::Manifest;
 use crate::spsa::median;
 use crate::spsa::probe::Directions;
 
@@ -20,10 +21,8 @@ pub trait OwnAttack: Send + Sync {
 pub struct Knowledge<'a> {
     /// The round.
     pub round: Round,
-    /// The number of rounds that the run is to have.
-    pub rounds: u64,
-    /// The liar's [`own_weight`].
-    pub weight: f64,
+    /// The run's length, and the liar's weight.
+    pub sight: Sight,
     /// A number for the direction or the parameter of each column. Equal numbers mean the same one,
     /// in all rounds and at all liars.
     pub columns: &'a [u64],
@@ -31,9 +30,33 @@ pub struct Knowledge<'a> {
     pub model: Option<(&'a State, Directions<'a>)>,
 }
 
-/// The weight of a node's last closed record, as a part of the median member's, and at most 1.
-/// It is 1 if the node has sent none lately.
-pub fn own_weight(protocol: &Protocol) -> f64 {
+/// What a liar sees of the run, before it measures.
+#[derive(Clone, Copy, Debug)]
+pub struct Sight {
+    /// The number of rounds that the run is to have. With a time limit, that changes.
+    pub rounds: u64,
+    /// The weight of the liar's last closed record, as a part of the median member's, and at most 1.
+    pub weight: f64,
+}
+
+impl Sight {
+    /// That before the first round.
+    pub fn first(manifest: &Manifest) -> Sight {
+        Sight { rounds: manifest.planned_rounds(), weight: 1.0 }
+    }
+
+    /// That of this node now.
+    pub fn of(protocol: &Protocol) -> Sight {
+        let manifest = protocol.manifest();
+        let known = protocol.state().rounds(manifest);
+        let is_timed = known < manifest.rounds_total() && manifest.time_limit_ms > 0;
+        let rounds = if is_timed { known } else { manifest.planned_rounds() };
+        Sight { rounds, weight: own_weight(protocol) }
+    }
+}
+
+/// A node that has sent no record lately has the weight 1.
+fn own_weight(protocol: &Protocol) -> f64 {
     let Some(me) = protocol.state().roster().origin(&protocol.id()) else { return 1.0 };
     let closed = protocol.training().round().0;
     for round in (closed.saturating_sub(ROUNDS_BACK)..closed).rev() {

@@ -139,7 +139,7 @@ impl ValueAttack {
     ) -> Vec<f64> {
         let lie = self.attacker.lie;
         let round = assignment.round;
-        let part = round.0 as f64 / self.rounds.max(1) as f64;
+        let part = round.0 as f64 / self.sight.rounds.max(1) as f64;
         let honest = self.honest_values(learner, assignment, whole);
         let all = along_all_slots(learner, assignment);
         let seen = match whole {

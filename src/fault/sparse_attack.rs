@@ -47,7 +47,7 @@ impl ValueAttack {
         let (codec, own) = (member.codec(job), member.residual(job.plan.fragment));
         let honest = if honest.is_empty() { &[own] } else { honest };
         let lie = self.attacker.lie;
-        let moment = Moment { round: job.round.0, rounds: self.rounds };
+        let moment = Moment { round: job.round.0, rounds: self.sight.rounds };
         let widened = |row: &&[f32]| Vec::from_iter(row.iter().copied().map(f64::from));
         let rows = || Vec::from_iter(honest.iter().map(widened));
         let narrowed = |forged: Vec<f64>| {
@@ -58,8 +58,7 @@ impl ValueAttack {
                 let columns = Vec::from_iter(member.range(job.plan.fragment).map(|at| at as u64));
                 let known = Knowledge {
                     round: job.round,
-                    rounds: self.rounds,
-                    weight: self.weight,
+                    sight: self.sight,
                     columns: &columns,
                     model: None,
                 };

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, PoisonError};
 
 use super::FaultKind;
-use super::own::{Knowledge, OwnAttack};
+use super::own::{Knowledge, OwnAttack, Sight};
 use super::patient::{History, along_all_slots};
 use super::value::{Attacker, HonestValues, Moment};
 use crate::base::id::{Round, Slot};
@@ -49,10 +49,8 @@ pub struct ValueAttack {
     pub honest: usize,
     /// Number of faulty nodes.
     pub faulty: usize,
-    /// Number of rounds of the run.
-    pub rounds: u64,
-    /// The liar's [weight](super::own::own_weight), as the caller has last seen it.
-    pub weight: f64,
+    /// What the liar has last seen of the run.
+    pub sight: Sight,
     /// The model on flipped labels, for [`FaultKind::LabelFlip`](super::FaultKind::LabelFlip).
     pub flipped: Option<Arc<dyn Objective>>,
     /// What the faulty nodes have measured so far.
@@ -71,8 +69,7 @@ impl ValueAttack {
             let column = |slot: &Slot| assignment.round.0 << 32 | u64::from(slot.0);
             let known = Knowledge {
                 round: assignment.round,
-                rounds: self.rounds,
-                weight: self.weight,
+                sight: self.sight,
                 columns: &Vec::from_iter(assignment.slots.iter().map(column)),
                 model: Some((learner.state(), learner.directions(assignment))),
             };
@@ -183,7 +180,7 @@ impl ValueAttack {
         assignment: &Assignment,
         mut measure: impl FnMut(Option<(usize, &SimulatedMember)>) -> Vec<f64>,
     ) -> Vec<f64> {
-        let moment = Moment { round: assignment.round.0, rounds: self.rounds };
+        let moment = Moment { round: assignment.round.0, rounds: self.sight.rounds };
         let lie = self.attacker.lie;
         if lie.is_adaptive() && !self.simulated.is_empty() {
             let honest =
@@ -246,8 +243,7 @@ mod tests {
                 simulated: vec![member(1), member(2)],
                 honest: 2,
                 faulty: 2,
-                rounds: 8,
-                weight: 1.0,
+                sight: Sight { rounds: 8, weight: 1.0 },
                 flipped: None,
                 own: None,
                 crowds: Arc::clone(&crowds),

@@ -241,7 +241,8 @@ impl Agreement {
         if let Some(highest) = self.vouched().pop_last() {
             self.sign(Kind::Preference, highest);
         }
-        if let Some(choice) = self.due_vote() {
+        // A node with other voters may still need this node's vote for the decision.
+        if let Some(choice) = self.decision().or_else(|| self.due_vote()) {
             self.sign(Kind::Vote, choice);
         }
     }
@@ -466,10 +467,16 @@ mod tests {
                 let said = nodes[draw(4)].statements();
                 nodes[draw(4)].hear(&said);
             }
-            let decisions: BTreeSet<Option<u64>> =
-                settle_at_length(&mut nodes).into_iter().collect();
-            let is_one = decisions.len() == 1 && !decisions.contains(&None);
-            assert!(is_one, "seed {seed}: {before:?} to {after:?} gives {decisions:?}");
+            let decisions = settle_at_length(&mut nodes);
+            let case = format!("seed {seed}: {before:?} to {after:?} gives {decisions:?}");
+            assert_eq!(decisions.iter().flatten().collect::<BTreeSet<_>>().len(), 1, "{case}");
+            // A node without a certificate follows if an honest one of its voters has gone on.
+            let decided: Vec<usize> =
+                MEMBERS.into_iter().filter(|index| decisions[*index].is_some()).collect();
+            for node in nodes.iter().filter(|node| node.decision().is_none()) {
+                let gone_on = ids(&decided).into_iter().filter(|id| node.voters().contains(id));
+                assert!(gone_on.count() > node.voters.faulty, "{case}");
+            }
         }
     }
 

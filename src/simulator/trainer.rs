@@ -6,7 +6,7 @@ use std::sync::Arc;
 use rumormill::base::id::{NodeId, Round, Slot};
 use rumormill::base::sample::KeyedRng;
 use rumormill::fault::FaultKind;
-use rumormill::fault::own::{OwnAttack, own_weight};
+use rumormill::fault::own::{OwnAttack, Sight};
 use rumormill::fault::value::{Attacker, Lie};
 use rumormill::fault::value_attack::{Crowds, SIMULATED_MAX, ValueAttack};
 use rumormill::learner::{Change, Learner, Replica, Task};
@@ -166,8 +166,7 @@ impl ModelTrainer {
             simulated,
             honest: count,
             faulty: self.pupils.len() - count,
-            rounds: self.manifest.planned_rounds(),
-            weight: 1.0,
+            sight: Sight::first(&self.manifest),
             flipped: if lie.kind.flips_labels() { flipped.cloned() } else { None },
             crowds: Arc::clone(&self.crowds),
             own,
@@ -295,7 +294,7 @@ impl Trainer for ModelTrainer {
 
     fn observe(&mut self, node: usize, protocol: &Protocol) {
         if let Some(lie) = &mut self.lies[node] {
-            lie.weight = own_weight(protocol);
+            lie.sight = Sight::of(protocol);
         }
     }
 

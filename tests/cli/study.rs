@@ -56,7 +56,7 @@ fn a_costly_loss_gets_short_records_for_its_simulated_time_and_the_kept_command_
     let home = Home::new();
     let flags = "study --model softmax --nodes 4 --family complete --liars 0 --seeds 1";
     let said = home.run(&format!("{flags} --row-ms 4 --seconds 40 --out first"), 0);
-    let plan = "at 4 ms per row, which is about 100 records of 24 probes on 4 rows";
+    let plan = "at 4 ms per row, which is time for 100 records of 24 probes on 4 rows";
     assert!((said.stdout + &said.stderr).contains(plan));
     let table = read(&home, "first/runs.csv");
     let mut runs = csv::Reader::from_reader(table.as_bytes());

@@ -3,7 +3,7 @@
 use std::time::Instant;
 
 use rumormill::base::id::NodeId;
-use rumormill::fault::own::own_weight;
+use rumormill::fault::own::Sight;
 use rumormill::protocol::message::Request;
 use rumormill::protocol::{Entry, Event, Input, Output};
 use tracing::{debug, warn};
@@ -104,7 +104,7 @@ impl Daemon {
             }
             Output::Measure(assignment) => {
                 if self.protocol.manifest().lab {
-                    self.compute.trainer.note_weight(own_weight(&self.protocol));
+                    self.compute.trainer.observe(Sight::of(&self.protocol));
                 }
                 self.compute.trainer.measure(assignment);
             }

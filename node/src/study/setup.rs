@@ -179,7 +179,7 @@ pub(super) fn description(runner: &Runner) -> Result<String> {
     let plan = RoundPlan::new(&manifest, topology.node_count(), None);
     let length = match (args.row_ms, manifest.time_limit_s(), plan) {
         (Some(row_ms), Some(limit_s), Some(plan)) => format!(
-            "{} at {row_ms} ms per row, which is about {} records of {} probes on {} rows",
+            "{} at {row_ms} ms per row, which is time for {} records of {} probes on {} rows",
             span(limit_s),
             manifest.planned_rounds(),
             plan.table.probes(),

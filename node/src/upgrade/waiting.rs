@@ -263,10 +263,10 @@ impl Search {
     }
 
     /// Whether so many of this node's voters take part in this upgrade that one of them is honest.
-    /// A node that has missed a change of the voters cannot check the certificate.
+    /// Across a change of the voters, a node may be unable to check the certificate.
     fn is_run_by_voters(&self, theirs: &Manifest) -> bool {
         let ours = &self.old.plan.file.run;
-        if theirs.continues.is_none_or(|from| from.height <= self.height()) {
+        if theirs.continues.is_none_or(|from| from.height.saturating_add(1) < self.height()) {
             return false;
         }
         let voters = self.voting.agreement().voters();

@@ -55,7 +55,7 @@ fn local_steps(more: &Value) -> Manifest {
 
 fn sparse(settings: &Value) -> Manifest {
     let tensors = TENSORS.iter().map(|len| *len as u64).collect();
-    manifest(settings).with_sparse(Sparse::new(tensors, 96, false).fixed(Some(4), Some(3)))
+    manifest(settings).with_sparse(Sparse::new(tensors, 96, false).fixed(Some(4), Some(8)))
 }
 
 fn base(manifest: &Manifest) -> State {
@@ -75,13 +75,18 @@ struct Finished {
 
 /// Runs seven nodes. One is slow and only probes, and the last one flips its signs.
 fn run(manifest: Manifest) -> Finished {
+    run_with(manifest, 1, FaultKind::SignFlip)
+}
+
+/// Like [`run`], with this number of `liars`.
+fn run_with(manifest: Manifest, liars: usize, kind: FaultKind) -> Finished {
     let objective = Arc::new(Bowl::new(TENSORS));
     let task =
         LearningTask { objective, flipped: None, population: Bowl::ROWS, base: base(&manifest) };
     let spec = |node: usize| NodeSpec {
         id: Keys::simulated(node as u64).id(),
         rows: None,
-        lie: (node == NODES - 1).then(|| Lie::new(FaultKind::SignFlip, None)),
+        lie: (node >= NODES - liars).then(|| Lie::new(kind, None)),
     };
     let specs = (0..NODES).map(spec).collect();
     let trainer = ModelTrainer::new(&manifest, task, specs, Auditors::Honest, 1);
@@ -241,10 +246,12 @@ fn decisions_give_the_model_of_the_sparse_method() {
 
 #[test]
 fn decisions_give_the_model_of_the_sparse_method_that_takes_rounds_back() {
-    let finished = run(sparse(&json!({"guard": true, "step_24": 1 << 27})));
+    let finished =
+        run_with(sparse(&json!({"guard": true, "step_24": 1 << 27})), 6, FaultKind::Drift);
     assert!(finished.events.iter().any(|event| matches!(event, Event::RolledBack(_))));
     finished.check();
-    let finished = run(sparse(&json!({"validation_rows": 64, "step_24": 1 << 27})));
+    let finished =
+        run_with(sparse(&json!({"validation_rows": 64, "step_24": 1 << 27})), 6, FaultKind::Drift);
     let (node, _) = finished.by_the_rules(&finished.manifest, &finished.log).unwrap();
     assert!(node.state().best_round(&finished.manifest).is_some());
     finished.check();

@@ -8,6 +8,7 @@ use std::sync::{Arc, Once};
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
+use rumormill::fault::own::Sight;
 use rumormill::learner::script::{ScriptEvent, ScriptLearner};
 use rumormill::learner::{Change, Learner, Replica, Task};
 use rumormill::model::objective::{Evaluation, Objective, Split};
@@ -75,8 +76,8 @@ pub struct Quality {
 pub trait Measurement: Send {
     /// See [`Learner::measure`].
     fn measure(&mut self, learner: &mut Learner, assignment: &Assignment) -> Vec<f64>;
-    /// Takes the weight that the defense has last given this node.
-    fn note_weight(&mut self, weight: f64);
+    /// Takes what the node sees of the run now.
+    fn observe(&mut self, sight: Sight);
     /// See [`Learner::rate`].
     fn rate(&mut self, job: &RatingJob) -> Objections;
     /// See [`Learner::train`].
@@ -99,7 +100,7 @@ enum TrainerJob {
     Script(ScriptEvent),
     Compute(Computation),
     MeasureWith(Option<Box<dyn Measurement>>),
-    NoteWeight(f64),
+    Observe(Sight),
     Report(oneshot::Sender<ModelReport>, Option<Keep>),
     Quality(oneshot::Sender<Quality>),
 }
@@ -186,9 +187,9 @@ impl Trainer {
         self.send(TrainerJob::Compute(Computation::Rows(rows)));
     }
 
-    /// See [`Measurement::note_weight`].
-    pub fn note_weight(&self, weight: f64) {
-        self.send(TrainerJob::NoteWeight(weight));
+    /// See [`Measurement::observe`].
+    pub fn observe(&self, sight: Sight) {
+        self.send(TrainerJob::Observe(sight));
     }
 
     /// From now on, measures the node's own projected gradients in another way, or with `None` in the usual one.
@@ -417,7 +418,7 @@ impl TrainerThread {
             }
             TrainerJob::Compute(computation) => return self.compute(computation),
             TrainerJob::MeasureWith(measurement) => self.measurement = measurement,
-            TrainerJob::NoteWeight(weight) => self.measurement.as_mut()?.note_weight(weight),
+            TrainerJob::Observe(sight) => self.measurement.as_mut()?.observe(sight),
             TrainerJob::Report(reply, keep) => {
                 let report = self.report();
                 keep.into_iter().for_each(|keep| keep(self.replica().state(), &report.test));

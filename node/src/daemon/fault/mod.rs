@@ -11,6 +11,7 @@ use rumormill::base::id::{NodeId, Origin};
 use rumormill::base::keys::Keys;
 use rumormill::base::sample::KeyedRng;
 use rumormill::data::shard::Shards;
+use rumormill::fault::own::Sight;
 use rumormill::fault::value::{Attacker, Lie};
 use rumormill::fault::value_attack::{SIMULATED_MAX, ValueAttack};
 use rumormill::fault::wire::ProtocolAttack;
@@ -216,8 +217,7 @@ impl Faults {
             simulated: simulated.collect(),
             honest: honest.len(),
             faulty: lab.colluders.len().max(1),
-            rounds: protocol.manifest().planned_rounds(),
-            weight: 1.0,
+            sight: Sight::first(protocol.manifest()),
             flipped,
             crowds: Arc::clone(&lab.crowds),
             own: lab.own_attack.clone(),
@@ -230,8 +230,8 @@ impl Measurement for ValueAttack {
         ValueAttack::measure(self, learner, assignment)
     }
 
-    fn note_weight(&mut self, weight: f64) {
-        self.weight = weight;
+    fn observe(&mut self, sight: Sight) {
+        self.sight = sight;
     }
 
     fn rate(&mut self, job: &RatingJob) -> Objections {

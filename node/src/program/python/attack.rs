@@ -20,8 +20,8 @@ impl OwnAttack for PythonAttack {
         let numbers = Vec::from_iter(known.columns.iter().map(|column| column.to_le_bytes()));
         let keywords = json!({
             "round": known.round.0,
-            "rounds": known.rounds,
-            "weight": known.weight,
+            "rounds": known.sight.rounds,
+            "weight": known.sight.weight,
             "liar": self.liar,
             "liars": self.liars,
             "columns": hexadecimal(numbers.as_flattened()),

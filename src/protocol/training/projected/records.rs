@@ -103,7 +103,9 @@ impl<'a> Records<'a> {
     /// How a member has measured, if it has any records here.
     pub(crate) fn gradient(&self, origin: Origin) -> Option<Gradient> {
         let own = self.own.filter(|own| own.origin == origin).map(|own| own.gradient);
-        own.or_else(|| Some(self.ledger.segment(origin)?.tag.into()))
+        // Only some nodes hold an empty segment, so it must make no difference.
+        let held = self.ledger.segment(origin).filter(|segment| !segment.bytes.is_empty());
+        own.or(held.map(|segment| segment.tag.into()))
     }
 
     /// The members whose records may count, in order.
