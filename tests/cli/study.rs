@@ -65,7 +65,7 @@ fn a_costly_loss_gets_short_records_for_its_simulated_time_and_the_kept_command_
         let rounds: u64 = run.unwrap()[rounds].parse().unwrap();
         assert!((70..=110).contains(&rounds), "{table}");
     }
-    let command = read(&home, "first/command.txt");
+    let command = read(&home, "first/command.txt").replace('\'', "");
     home.run(command.trim().strip_prefix("rumormill ").unwrap(), 0);
     assert_eq!(read(&home, "study/runs.csv"), table);
 

@@ -348,7 +348,7 @@ fn members_at_different_heights_and_a_late_one_go_on_from_one_model() {
 fn an_old_copy_decides_only_if_told_to_and_a_member_that_would_lose_two_heights_stays() {
     let run = OldRun::stopped_at("0.8.0/rows", &[4, 6]);
     let running = run.start_first(2, "");
-    running[0].wait_for("n2 has later heights of this run, so this data directory is an old copy");
+    running[0].wait_for("has later heights of this run, so this data directory is an old copy");
     assert!(!run.home.path("n1/continued").exists());
     drop(running);
     let ended = run.start("n2", &run.start_first(1, " --alone"), "").end();

@@ -34,6 +34,8 @@ pub struct Node {
     pub(super) holds_out: bool,
     /// The rounds that the run was made with.
     pub(super) rounds: u64,
+    /// The number of members of the run that this one continues.
+    pub(super) earlier_members: usize,
     /// What its tickets have, if it has created the run.
     pub(super) invitation: Option<Invitation>,
     /// It is set as soon as the caller may have it, and closed when the node has ended.
@@ -112,7 +114,7 @@ impl Node {
             return Some(Progress {
                 round: 0,
                 rounds: self.rounds,
-                members: 0,
+                members: self.earlier_members,
                 loss: None,
                 held_out_loss: None,
                 waits_for: awaits_upgrade,

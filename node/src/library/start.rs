@@ -158,6 +158,7 @@ impl NodeBuilder {
         let run = waiting.as_ref().map_or(&plan.file.run, |waiting| waiting.expected());
         let holds_out = run.validation_rows > 0;
         let rounds = run.rounds_total();
+        let earlier_members = run.earlier_members.len();
         let run = run.ticket_id();
         let has_relay = !settings.part.relays.is_empty();
         let (outcome_sender, outcome) = watch::channel(None);
@@ -177,6 +178,7 @@ impl NodeBuilder {
             handle,
             holds_out,
             rounds,
+            earlier_members,
             invitation: secret.map(|secret| Invitation { run, inviter, secret, has_relay }),
             outcome,
             weights_turn: Arc::new(Semaphore::new(1)),
