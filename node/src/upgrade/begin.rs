@@ -1,12 +1,14 @@
 //! What a node can do by itself with a run of an earlier release.
 
+use std::path::Path;
+
 use anyhow::{Context, Result, ensure};
 use rumormill::base::keys::Keys;
 use rumormill::run::manifest::Founders;
 use rumormill::run::upgrade::Agreement;
 
 use super::door::Door;
-use super::old_run::{OldRun, old_voters};
+use super::old_run::{LogEnd, OldRun, old_voters};
 use super::successor::Successor;
 use super::voting::Voting;
 use super::waiting::Waiting;
@@ -16,6 +18,7 @@ use crate::member::plan::Launch;
 use crate::member::settings::Settings;
 use crate::storage::identity::{FILE_NAME, Identity};
 use crate::storage::log::LOG_NAME;
+use crate::storage::restored;
 use crate::storage::{run_key, upgrade};
 
 /// What a node is told that has no part in an old run.
@@ -58,7 +61,7 @@ pub(crate) fn begin(plan: Launch, settings: &Settings) -> Result<Begun> {
     }
     ensure!(protocol.state().roster().origin(&protocol.id()).is_some(), NO_HISTORY);
     let identity = Identity::load(&directory.join(FILE_NAME))?;
-    let voters = old_voters(protocol, &log, settings.recovery.alone);
+    let voters = old_voters(protocol, &log, log_end(&directory, settings));
     let door = Door::of(protocol);
     let own = Successor::of(replayed)?;
     let path = directory.join(upgrade::STATEMENTS);
@@ -70,6 +73,16 @@ pub(crate) fn begin(plan: Launch, settings: &Settings) -> Result<Begun> {
         return Ok(Begun::Ready(Box::new(old.enter(&own, &voting.agreement().certificate())?)));
     }
     Ok(Begun::Waiting(Box::new(Waiting::open(old, own, voting, door, &identity, settings)?)))
+}
+
+fn log_end(directory: &Path, settings: &Settings) -> LogEnd {
+    if settings.recovery.alone {
+        LogEnd::Newest
+    } else if restored::note(directory).is_some_and(|note| note.is_copy) {
+        LogEnd::Copied
+    } else {
+        LogEnd::Unknown
+    }
 }
 
 /// The run's key, if this node has it and has not signed a list of founders with it.

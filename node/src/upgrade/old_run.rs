@@ -150,8 +150,18 @@ impl OldRun {
     }
 }
 
-/// The voters after the last height of a replayed `log`. The user may know that it `is_newest`.
-pub(super) fn old_voters(protocol: &Protocol, log: &[Logged], is_newest: bool) -> OldVoters {
+/// What is known about the end of a log.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum LogEnd {
+    /// The user says that no member has later heights.
+    Newest,
+    /// The data directory is a copy, as from a backup.
+    Copied,
+    Unknown,
+}
+
+/// The voters after the last height of a replayed `log`.
+pub(super) fn old_voters(protocol: &Protocol, log: &[Logged], end: LogEnd) -> OldVoters {
     let voting = voting(protocol);
     let backs_a_change = log.iter().any(|logged| match &logged.entry {
         Entry::Backed { height, proposal, .. } => {
@@ -160,11 +170,13 @@ pub(super) fn old_voters(protocol: &Protocol, log: &[Logged], is_newest: bool) -
         _ => false,
     });
     let keys: Vec<NodeId> = voting.into_iter().map(|(_, id)| id).collect();
-    let witnesses = if is_newest {
+    let witnesses = if end == LogEnd::Newest {
         Witnesses::default()
     } else if keys == [protocol.id()] {
         let others = working_others(protocol);
-        let needed = if backs_a_change { others.len() } else { others.len().min(1) };
+        // The first member that answers may be as far behind as this log.
+        let needs_all = backs_a_change || end == LogEnd::Copied;
+        let needed = if needs_all { others.len() } else { others.len().min(1) };
         Witnesses { keys: others, needed }
     } else if backs_a_change && keys.len() == EARLY_VOTERS {
         Witnesses { keys: keys.clone(), needed: EARLY_VOTERS }

@@ -1,7 +1,6 @@
 //! The log: everything that a node remembers.
 //!
-//! The log is one append-only file, `ledger.log`. It begins with a header that names the format and the run. Then come
-//! the entries. Each one has its length, the length's complement, and the first eight bytes of its BLAKE3 hash.
+//! The log is one append-only file, `ledger.log`.
 //!
 //! The node hands entries to the operating system before it sends anything that follows from them. So `kill -9` loses
 //! nothing. For its votes, the node also waits until the disk has confirmed them. So a voter never contradicts itself
@@ -11,6 +10,9 @@
 //! has never acted on such an entry, so it is dropped. Damage anywhere else is an error that names the place.
 //! [`cut_off`] then drops everything from there on. The node fetches the rest from peers, including its own signed
 //! records.
+
+mod error;
+mod format;
 
 use std::fs::{File, OpenOptions};
 use std::io::{self, BufWriter, Read, Seek, SeekFrom, Write};
@@ -26,24 +28,15 @@ use smart_default::SmartDefault;
 
 use super::file::count_written;
 use super::records::Records;
+pub use error::StoreError;
+pub use format::Logged;
+use format::{
+    ENTRY_HEADER_LEN, HEADER_LEN, MAGIC, ParsedLog, RELEASED_MAGIC, damaged, entry_of, parse,
+    push_entry, word,
+};
 
 /// Name of the log in a data directory.
 pub const LOG_NAME: &str = "ledger.log";
-
-/// First bytes of the log; the last two are the version of its format.
-const MAGIC: [u8; 16] = *b"rumormill log 05";
-
-/// Those of releases 0.1.0 to 0.4.0. Their logs have the same entries, but none with a verdict.
-const RELEASED_MAGIC: [u8; 16] = *b"rumormill log 04";
-
-/// [`MAGIC`] and the run.
-const HEADER_LEN: usize = MAGIC.len() + 32;
-
-/// The longest entry: a certified height of the largest roster and segments.
-const ENTRY_LEN_MAX: usize = 256 << 20;
-
-/// Length, its complement, checksum.
-const ENTRY_HEADER_LEN: usize = 16;
 
 /// Suffix of a rewritten log, before it replaces the present one.
 const NEXT: &str = "log.next";
@@ -66,73 +59,6 @@ pub enum Sync {
 }
 
 rumormill::base::named!(Sync, "kind of sync");
-
-/// An entry of the log, and its place in the file.
-#[derive(Clone, Debug, PartialEq)]
-pub struct Logged {
-    /// The byte at which the entry begins.
-    pub offset: u64,
-    /// The entry.
-    pub entry: Entry,
-}
-
-/// Why the log cannot be used. It was not changed.
-#[derive(Debug, thiserror::Error)]
-pub enum StoreError {
-    /// The system refused.
-    #[error("cannot {action} {}: {source}{}", path.display(), remedy(source))]
-    Io {
-        /// What was tried.
-        action: &'static str,
-        /// The file.
-        path: PathBuf,
-        /// What the system said.
-        source: io::Error,
-    },
-    /// The file is no log of this format.
-    #[error("{} is not a ledger log of this version of rumormill; use another data directory", path.display())]
-    Format {
-        /// The file.
-        path: PathBuf,
-    },
-    /// The log has the format of another version.
-    #[error(
-        "{} has format {found}, this program reads formats 04 and 05; use the version of rumormill that wrote \
-         it, or another data directory", path.display()
-    )]
-    Version {
-        /// The file.
-        path: PathBuf,
-        /// The format in the file.
-        found: String,
-    },
-    /// The log belongs to another run.
-    #[error(
-        "{} belongs to run {found}, not to {expected}; use another data directory or the run.toml \
-         it was made with", path.display()
-    )]
-    Run {
-        /// The file.
-        path: PathBuf,
-        /// The run in the file.
-        found: RunId,
-        /// The run of the manifest.
-        expected: RunId,
-    },
-    /// An entry is damaged.
-    #[error(
-        "{} is damaged at byte {offset}: {problem}; restore the file, or start once with --repair, \
-         which drops the rest of the file and fetches it from peers", path.display()
-    )]
-    Damaged {
-        /// The file.
-        path: PathBuf,
-        /// Where.
-        offset: u64,
-        /// What is wrong.
-        problem: String,
-    },
-}
 
 /// The log of a node, on disk or in memory.
 #[derive(SmartDefault)]
@@ -565,54 +491,6 @@ impl Store {
     }
 }
 
-/// Appends an entry in the log's format.
-fn push_entry(bytes: &mut Vec<u8>, payload: &[u8]) {
-    let len = payload.len() as u32;
-    bytes.extend(len.to_le_bytes());
-    bytes.extend((!len).to_le_bytes());
-    bytes.extend(&blake3::hash(payload).as_bytes()[..8]);
-    bytes.extend(payload);
-}
-
-/// The entries of a log.
-struct ParsedLog {
-    /// Each entry, and the length of its payload.
-    entries: Vec<(Logged, usize)>,
-    /// The byte after the last whole entry.
-    end: usize,
-}
-
-fn damaged(path: &Path, offset: u64, problem: String) -> StoreError {
-    StoreError::Damaged { path: path.into(), offset, problem }
-}
-
-/// Reads the bytes of a run's log.
-fn parse(path: &Path, bytes: &[u8], run: RunId) -> Result<ParsedLog, StoreError> {
-    let found = bytes.strip_prefix(&MAGIC).or(bytes.strip_prefix(&RELEASED_MAGIC));
-    let found = found.and_then(|rest| rest.first_chunk());
-    let found = RunId(*found.ok_or_else(|| unknown(path.into(), bytes))?);
-    if found != run {
-        return Err(StoreError::Run { path: path.into(), found, expected: run });
-    }
-    let (mut entries, mut start) = (Vec::new(), HEADER_LEN);
-    while start < bytes.len() {
-        let rest = &bytes[start..];
-        // After a power failure, some file systems leave zeros instead of the last data.
-        if rest.iter().all(|&byte| byte == 0) {
-            break;
-        }
-        if rest.len() >= 8 && word(rest, 0) != !word(rest, 4) {
-            return Err(damaged(path, start as u64, "its length is not plausible".into()));
-        }
-        let Some(payload) = frame(rest) else { break };
-        let entry = entry_of(&rest[..ENTRY_HEADER_LEN], payload)
-            .map_err(|problem| damaged(path, start as u64, problem))?;
-        entries.push((Logged { offset: start as u64, entry }, payload.len()));
-        start += ENTRY_HEADER_LEN + payload.len();
-    }
-    Ok(ParsedLog { entries, end: start })
-}
-
 /// Reads the log of a run without changing it. A node may be writing to it at the same time.
 ///
 /// Returns the entries, and the number of bytes of an unfinished entry after them.
@@ -647,17 +525,6 @@ pub fn cut_off(path: &Path, offset: u64) -> Result<PathBuf, StoreError> {
     Ok(copy)
 }
 
-/// The error for a file that does not begin like a log of this version.
-fn unknown(path: PathBuf, bytes: &[u8]) -> StoreError {
-    let name = &MAGIC[..MAGIC.len() - 2];
-    match bytes.get(name.len()..MAGIC.len()).filter(|_| bytes.starts_with(name)) {
-        Some(version) if !bytes.starts_with(&MAGIC) && !bytes.starts_with(&RELEASED_MAGIC) => {
-            StoreError::Version { path, found: String::from_utf8_lossy(version).into_owned() }
-        }
-        _ => StoreError::Format { path },
-    }
-}
-
 /// The height of an entry that was written while that height was open: a record, a vote, or a point.
 pub(super) fn open_height(entry: &Entry) -> Option<u64> {
     match entry {
@@ -668,37 +535,6 @@ pub(super) fn open_height(entry: &Entry) -> Option<u64> {
         | Entry::Point { height, .. } => Some(*height),
         _ => None,
     }
-}
-
-/// Advice for an error of the system.
-fn remedy(source: &io::Error) -> &'static str {
-    match source.kind() {
-        io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded | io::ErrorKind::FileTooLarge => {
-            "; make room, then start the node again: it continues from the log"
-        }
-        io::ErrorKind::ReadOnlyFilesystem | io::ErrorKind::PermissionDenied => {
-            "; the data directory must be writable"
-        }
-        _ => "",
-    }
-}
-
-/// Decodes an entry, if its checksum is the one in the header.
-fn entry_of(header: &[u8], payload: &[u8]) -> Result<Entry, String> {
-    if blake3::hash(payload).as_bytes()[..8] != header[8..] {
-        return Err("its checksum does not match".into());
-    }
-    codec::decode::<Entry, ENTRY_LEN_MAX>(payload).map_err(|error| error.to_string())
-}
-
-/// The payload of the entry at the start of `bytes`; `None` if it is cut short.
-fn frame(bytes: &[u8]) -> Option<&[u8]> {
-    let len = word(bytes.get(..4)?, 0) as usize;
-    bytes.get(ENTRY_HEADER_LEN..ENTRY_HEADER_LEN.checked_add(len)?)
-}
-
-fn word(bytes: &[u8], offset: usize) -> u32 {
-    u32::from_le_bytes(bytes[offset..offset + 4].try_into().expect("four bytes"))
 }
 
 #[cfg(test)]
