@@ -64,7 +64,8 @@
 //!
 //! `fixtures/released/0.8.0/rows` has these flags, too. `spsa` beside it has those of `dae79ac/spsa`, but
 //! `--topology` with a ring of `n1` to `n4` instead of `--members`. `loss` is a run of the library
-//! with own and held-out rows.
+//! with own and held-out rows. `three` has one voter and two members that joined it:
+//! `--data rows.csv --model softmax --method spsa --probes 16 --members 1 --admission open`.
 
 use std::fs::Permissions;
 use std::os::unix::fs::PermissionsExt;

@@ -413,14 +413,13 @@ fn a_voter_that_has_lost_its_hand_over_makes_no_second_successor() {
 }
 
 #[test]
-#[ignore = "data: needs the reference data"]
 fn a_restored_voter_that_decides_alone_waits_for_all_members() {
-    let home = copy_of(&shared("released/b139a35"));
+    let home = released("0.8.0/three");
     std::fs::write(home.path("n1/instance"), "the note of another key file").unwrap();
     let mut run = OldRun::new(home);
     run.verify();
     let mut running = run.start_first(2, "");
-    running[0].wait_for("so it waits for other members: n3. If it is");
+    running[0].wait_for("so it waits for other members: …3xWSVpPw9TjH. If it is");
     assert!(!run.home.path("n1/continued").exists());
     running.push(run.start("n3", &running, ""));
     agree_after(&running, 0);
