@@ -28,10 +28,6 @@ const MINIBATCH_DEVIATION: f64 = 0.3;
 /// variance counts as falling with their number.
 const FEW_OTHERS: f64 = 9.0;
 
-/// Short records of many members share only a slot or two, whose cosine is near ±1 by chance. So the cosine of a pair
-/// with fewer slots than this shrinks in proportion.
-const PAIR_SLOTS: f64 = 8.0;
-
 /// Members with unlike rows oppose each other a little. A liar does so by this much more than is usual.
 const MARGIN: f64 = 0.15;
 
@@ -52,9 +48,19 @@ const TOTAL_MIN: f64 = -0.1;
 const TOTAL_DROP: f64 = 0.06;
 
 /// Leaves out the members that most others oppose, and averages the rest.
-pub struct Cosines;
+pub struct Cosines {
+    /// The cosine of a pair with fewer common slots than this shrinks in proportion.
+    pair_slots: f64,
+}
 
 impl Cosines {
+    /// Many members share only a slot or two, whose cosine is near ±1 by chance.
+    pub const USUAL: Cosines = Cosines { pair_slots: 8.0 };
+
+    /// With few probes on few rows, honest members agree by less than the margins, and liars could
+    /// frame one. So a cosine counts fully only once its noise is a third of the margin.
+    pub const OF_SHORT_RECORDS: Cosines = Cosines { pair_slots: 9.0 / (MARGIN * MARGIN) };
+
     /// Whether a member's long mean has begun to fall behind, so that it has time to mend its records.
     pub fn doubts(means: &[Option<f64>], member: Origin) -> bool {
         let usual = upper_median(means.iter().flatten().copied()).unwrap_or(0.0);
@@ -102,7 +108,7 @@ impl Aggregator for Cosines {
     }
 
     fn choose(&self, momenta: &Momenta<'_>, faulty: usize) -> Choice {
-        choose(momenta, faulty, least_long_mean, PAIR_SLOTS)
+        choose(momenta, faulty, least_long_mean, self.pair_slots)
     }
 }
 

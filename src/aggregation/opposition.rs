@@ -1,4 +1,4 @@
-//! Weighted sums of the [cosines](super::cosines). A run with [ratings](crate::spsa::rating) has only these, and no long means.
+//! Weighted sums of the [cosines](super::cosines). Some runs of protocols 24 and 25 have only these, and no long means.
 //!
 //! Members with unlike rows agree only early in a run, and later a liar looks like one of them. So
 //! [the sum of its scores](Reputation::totals) is kept, each weighted by how much there was to
@@ -54,11 +54,11 @@ impl Aggregator for Opposition {
     }
 
     fn clip(&self) -> Option<f64> {
-        Cosines.clip()
+        Cosines::USUAL.clip()
     }
 
     fn combination(&self) -> Combination {
-        Cosines.combination()
+        Cosines::USUAL.combination()
     }
 
     fn choose(&self, momenta: &Momenta<'_>, faulty: usize) -> Choice {

@@ -11,7 +11,8 @@ use crate::base::id::{Round, Slot};
 use crate::base::sample::KeyedRng;
 use crate::learner::{Learner, Replica};
 use crate::model::objective::Objective;
-use crate::spsa::rating::job::{Objections, RatingJob};
+use crate::spsa::monna::job::{JudgingJob, Subject};
+use crate::spsa::monna::opinion::{Opinion, Opinions};
 use crate::subspace::job::{Assignment, SimulatedMember};
 use crate::subspace::projected_gradient::Gradient;
 
@@ -109,10 +110,14 @@ impl ValueAttack {
         }
     }
 
-    /// False opinions: liars accept each other, and object to all honest members that they know.
-    pub fn rate(&self, job: &RatingJob) -> Objections {
-        let is_honest = |id| self.simulated.iter().any(|member| member.id == id);
-        job.subjects.iter().map(|&subject| (subject, is_honest(subject))).collect()
+    /// False opinions: liars praise each other, and condemn all honest members that they know.
+    /// They vote to take back only what would raise the loss.
+    pub fn judge(&self, learner: &mut Learner, job: &JudgingJob) -> Opinions {
+        let opinion = |subject: &Subject| {
+            let is_honest = self.simulated.iter().any(|member| member.id == subject.member);
+            (subject.member, if is_honest { Opinion::WORST } else { Opinion::BEST })
+        };
+        Opinions { of: job.subjects.iter().map(opinion).collect(), vote: learner.worst_vote(job) }
     }
 
     /// The honest members' values along all slots, if the run has SPSA on a built-in model. Liars keep

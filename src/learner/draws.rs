@@ -147,12 +147,27 @@ impl Learner {
     ) -> Vec<u32> {
         let keys: [&[u8]; 2] = [&member.0, &round.0.to_le_bytes()];
         let mut rng = KeyedRng::new("rumormill v25 minibatch of a part", &self.basis.draws, &keys);
+        self.draw_rows(&mut rng, self.batch, rows, Some(part))
+    }
+
+    /// Draws `len` of these `rows`, or of all. With a `part`, only from that.
+    pub(super) fn draw_rows(
+        &self,
+        rng: &mut KeyedRng,
+        len: usize,
+        rows: Option<&[u32]>,
+        part: Option<&Part>,
+    ) -> Vec<u32> {
         let count = rows.map_or(self.population, <[u32]>::len);
         let mut any = || {
             let index = rng.index(count as u32);
             rows.map_or(index, |rows| rows[index as usize])
         };
-        (0..self.batch).map(|_| part.pick(count, &mut any)).collect()
+        let mut one = || match part {
+            Some(part) => part.pick(count, &mut any),
+            None => any(),
+        };
+        (0..len).map(|_| one()).collect()
     }
 
     /// The balanced draws of this member, or of one that it simulates. A Byzantine member may use

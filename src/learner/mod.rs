@@ -5,9 +5,9 @@
 
 mod change;
 mod draws;
+mod judging;
 mod path;
 mod projecting;
-mod rating;
 pub mod script;
 mod validation;
 
@@ -29,8 +29,8 @@ use crate::sparse::harm::HarmWatch;
 use crate::sparse::job::{Job, Trained};
 use crate::sparse::member::Member;
 use crate::sparse::orthogonal::Orthogonalizer;
-use crate::spsa::rating::rater::Rater;
 use draws::Balancing;
+use judging::Judge;
 use projecting::Projecting;
 use validation::Validation;
 
@@ -110,7 +110,8 @@ pub struct Learner {
     /// The part of a round's steps that this member takes.
     share: f64,
     projecting: Projecting,
-    rater: Rater,
+    /// `None` unless members probe each other's momenta.
+    judge: Option<Judge>,
     /// Its weights, optimizer and residual, if the run has the sparse method.
     sparse: Option<BuiltIn>,
     /// Its losses, if some members have other classes than most.
@@ -162,7 +163,7 @@ impl Learner {
             harm,
             basis: manifest.basis(),
             projecting: Projecting::new(manifest, &*objective, &base),
-            rater: Rater::default(),
+            judge: manifest.probes_momenta().then(|| Judge::new(manifest, base.layout().dim())),
             objective,
             rows: validation.take_from(rows, population),
             validation,

@@ -9,7 +9,7 @@ use crate::consensus::block::ModelDigest;
 use crate::consensus::ticket::Revocation;
 use crate::sparse::gram::Gram;
 use crate::sparse::job::Trained;
-use crate::spsa::rating::job::Objections;
+use crate::spsa::monna::opinion::Opinions;
 use crate::subspace::job::Assignment;
 use crate::subspace::learning_rate::Distance;
 
@@ -62,8 +62,8 @@ pub enum Input {
     Distance(Distance),
     /// The loss on the validation rows. `None` if this node has none of them.
     Validated(Option<f64>),
-    /// The result of [`Output::Rate`](super::Output::Rate).
-    Rated(Objections),
+    /// The result of [`Output::Judge`](super::Output::Judge).
+    Judged(Opinions),
     /// The mean time of a row whose result is not in the objective's cache yet.
     UncachedRow(Time),
     /// The [digest](crate::consensus::block::model_digest) of the finished run's model and its

@@ -97,12 +97,9 @@ pub enum Test {
     /// Its momentum has left its neighbors.
     #[display("the bound")]
     Bound,
-    /// The others' records of other heights oppose it.
+    /// The others' records keep opposing it, or their probes along its momentum do.
     #[display("the judges")]
     Judges,
-    /// Most members object after probes along its records.
-    #[display("the ratings")]
-    Ratings,
     /// Auditors have found other values.
     #[display("the audits")]
     Audits,

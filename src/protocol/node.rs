@@ -137,7 +137,7 @@ impl Protocol {
             | Input::Compared(_)
             | Input::Distance(_)
             | Input::Validated(_)
-            | Input::Rated(_)
+            | Input::Judged(_)
             | Input::UncachedRow(_)
             | Input::Progress(_)
             | Input::StopMeasuring => self.tell(Notice::Input(input), now, out),

@@ -26,7 +26,7 @@ use crate::sparse::gram::Comparison;
 use crate::sparse::job::Job;
 use crate::sparse::plan::Plan;
 use crate::spsa::keeping_up::Lateness;
-use crate::spsa::rating::job::RatingJob;
+use crate::spsa::monna::job::JudgingJob;
 use crate::subspace::audit::Score;
 use crate::subspace::job::{Assignment, Trail};
 
@@ -84,8 +84,8 @@ pub enum Output {
     Trail(Trail),
     /// Measure projected gradients with the trailing model. Audits repeat records with the model of their round.
     Repeat(Assignment),
-    /// Probe along whole records, and answer with [`Input::Rated`](super::Input::Rated).
-    Rate(RatingJob),
+    /// Probe along the momenta of members, and answer with [`Input::Judged`](super::Input::Judged).
+    Judge(JudgingJob),
     /// Measure the distance between the model and the base model ([`crate::subspace::learning_rate`]).
     Distance,
     /// Measure the loss on the validation rows after these changes, and undo them ([`crate::run::stopping`]).
@@ -259,9 +259,9 @@ pub struct Stats {
     /// Passes for these assignments, forward and backward.
     #[serde(skip)]
     pub audit_passes: u64,
-    /// Time for probes along the records of others.
+    /// Time for probes along the momenta of others.
     #[serde(skip)]
-    pub rating: Time,
+    pub judging: Time,
     /// Signatures of other nodes that were checked.
     #[serde(skip)]
     pub signatures: u64,

@@ -1,8 +1,9 @@
 //! The rules in which the logs and data of earlier releases are read differently. A node trains
 //! only under [`Ruleset::PRESENT`].
 //!
-//! Code asks [`Manifest::ruleset`](super::manifest::Manifest::ruleset) for a rule by its name, and never for a version.
+//! Code asks [`Manifest::ruleset`] for a rule by its name, and never for a version.
 
+use super::manifest::Manifest;
 use crate::aggregation::{Aggregator, Rule};
 
 /// The rules of one version of the protocol.
@@ -31,8 +32,12 @@ pub struct Ruleset {
     pub steps_as_taken: bool,
     /// With SPSA, a run waits for slow and distant members within bounds, and credits whole records.
     pub awaited_members: bool,
-    /// With SPSA, [momenta in the weights' space](crate::spsa::monna) weigh the members, where they fit.
+    /// [The distances of momenta](crate::spsa::monna::bound) weigh the members, where they fit.
     pub momenta: bool,
+    /// With SPSA, members [probe each other's momenta](crate::spsa::monna). Otherwise, they rate records where momenta do not fit.
+    pub probed_momenta: bool,
+    /// The test within the rounds of SPSA's default defense.
+    pub spsa_aggregator: fn(&Manifest) -> &'static dyn Aggregator,
     /// With SPSA, only the most senior members vote, as many as a [committee](crate::spsa::committee) has.
     pub capped_voters: bool,
     /// A column's number is never taken for a name, and the texts of a pair are kept apart.
@@ -85,6 +90,8 @@ impl Ruleset {
         steps_as_taken: true,
         awaited_members: true,
         momenta: true,
+        probed_momenta: true,
+        spsa_aggregator: Manifest::cosines,
         capped_voters: true,
         numbered_columns: true,
         mended_tables: true,

@@ -9,7 +9,9 @@ use rumormill::learner::Change;
 use rumormill::model::direction::PAGE_SLOTS;
 use rumormill::sparse::codec::record_len;
 use rumormill::sparse::job::{Job, Trained};
-use rumormill::spsa::rating::job::{Objections, RatingJob};
+use rumormill::spsa::monna::job::JudgingJob;
+use rumormill::spsa::monna::opinion::{Opinion, Opinions};
+use rumormill::spsa::monna::reach::Vote;
 use rumormill::spsa::update::PageChange;
 use rumormill::subspace::job::{Assignment, Trail};
 use rumormill::subspace::learning_rate::Distance;
@@ -111,9 +113,11 @@ impl Trainer for Bookkeeper {
     }
 
     /// Random opinions, so that verdicts keep changing, and depend on which reports are certified.
-    fn rate(&mut self, _: usize, job: &RatingJob) -> Objections {
+    fn judge(&mut self, _: usize, job: &JudgingJob) -> Opinions {
         let mut rng = KeyedRng::from_seed("rumormill v24 bookkeeper", job.secret, 0);
-        job.subjects.iter().map(|&subject| (subject, rng.index(2) == 0)).collect()
+        let mut opinion = || Opinion { slope: rng.symmetric(4.0), ..Opinion::default() };
+        let of = job.subjects.iter().map(|subject| (subject.member, opinion())).collect();
+        Opinions { of, vote: [Vote::Nothing, Vote::Half, Vote::All][rng.index(3) as usize] }
     }
 
     fn train(&mut self, node: usize, job: &Job) -> Trained {

@@ -18,7 +18,8 @@ use rumormill::learner::Change;
 use rumormill::protocol::{Cache, Config, Entry, Event, Input, Protocol, StoredHeight};
 use rumormill::run::manifest::{Founders, Manifest};
 use rumormill::sparse::job::{Job, Trained};
-use rumormill::spsa::rating::job::{Objections, RatingJob};
+use rumormill::spsa::monna::job::JudgingJob;
+use rumormill::spsa::monna::opinion::Opinions;
 use rumormill::subspace::job::{Assignment, Trail};
 use rumormill::subspace::learning_rate::Distance;
 use rumormill::subspace::projected_gradient::Gradient;
@@ -80,9 +81,9 @@ pub trait Trainer {
     fn repeat(&mut self, node: usize, assignment: &Assignment) -> Vec<f64> {
         self.measure(node, assignment)
     }
-    /// The node's opinions of the others after a job ([`rumormill::learner::Learner::rate`]).
-    fn rate(&mut self, _node: usize, _job: &RatingJob) -> Objections {
-        Objections::new()
+    /// The node's opinions of the others after a job ([`rumormill::learner::Learner::judge`]).
+    fn judge(&mut self, _node: usize, _job: &JudgingJob) -> Opinions {
+        Opinions::default()
     }
     /// How many times as long as a probe a whole forward pass takes.
     fn plain_pass_factor(&self) -> f64 {

@@ -341,8 +341,8 @@ fn some_manifest(n: usize, rng: &mut KeyedRng) -> Manifest {
         },
         ..Manifest::template()
     };
-    // A quarter of the runs has no momenta.
-    manifest.subspace.parameters = 100 * (manifest.seed % 4);
+    // A quarter of the runs has no room for momenta. With SPSA, their judges take records back.
+    manifest.subspace.parameters = [1 << 23, 100, 200, 300][(manifest.seed % 4) as usize];
     // In half of the runs, members take local steps.
     if manifest.seed % 2 == 1 {
         manifest.subspace =

@@ -15,7 +15,8 @@ use rumormill::model::params::State;
 use rumormill::protocol::Protocol;
 use rumormill::run::manifest::Manifest;
 use rumormill::sparse::job::{Job, Trained};
-use rumormill::spsa::rating::job::{Objections, RatingJob};
+use rumormill::spsa::monna::job::JudgingJob;
+use rumormill::spsa::monna::opinion::Opinions;
 use rumormill::subspace::job::{Assignment, SimulatedMember, Trail};
 use rumormill::subspace::learning_rate::Distance;
 use serde::Deserialize;
@@ -307,10 +308,10 @@ impl Trainer for ModelTrainer {
         lie.unwrap_or_else(|| self.learners[node].repeat(assignment))
     }
 
-    fn rate(&mut self, node: usize, job: &RatingJob) -> Objections {
+    fn judge(&mut self, node: usize, job: &JudgingJob) -> Opinions {
         match &self.lies[node] {
-            None => self.learners[node].rate(job),
-            Some(lie) => lie.rate(job),
+            None => self.learners[node].judge(job),
+            Some(lie) => lie.judge(&mut self.learners[node], job),
         }
     }
 

@@ -17,7 +17,7 @@ pub enum Finding {
     Disagrees,
     /// Its buffers are far from the references'.
     Buffers,
-    /// Most members have found that its records do not help them, or lead away from all others.
+    /// Most members have found that its records do not help them.
     /// That was the verdict of three heights in a row.
     Useless,
     /// The verdict of [`Finding::Useless`], in fewer heights.

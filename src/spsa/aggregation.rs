@@ -7,8 +7,6 @@
 //!    are the cosines (`aggregation/cosines.rs`), times the weights of [MoNNA](super::monna).
 //! 4. The values of the members with weight are combined in each slot ([`Values::update`]).
 
-use std::sync::Arc;
-
 use bincode::{Decode, Encode};
 
 use super::deal::Deal;
@@ -19,8 +17,6 @@ use crate::aggregation::{
 };
 use crate::base::float::pow2_f64;
 use crate::base::id::{Origin, Slot};
-use crate::model::direction::PAGE_SLOTS;
-use crate::model::params::coefficient;
 use crate::run::manifest::Manifest;
 
 /// The fewest values from which a record's size is judged. With fewer, each is clipped alone.
@@ -142,17 +138,6 @@ impl Values {
         values.map(|(slot, value)| (slot, (value / unit).clamp(-clip, clip))).collect()
     }
 
-    /// The coefficients of a step of descent along one member's record. For a usual record of `whole`
-    /// values, the step is about as long as a probe.
-    pub fn step_along(&self, manifest: &Manifest, origin: Origin, whole: usize) -> Vec<Arc<[i64]>> {
-        let length = manifest.probe_width().epsilon() / (whole as f64).sqrt();
-        let mut step = vec![0; self.deal.slots()];
-        for (slot, value) in self.clipped(manifest, origin) {
-            step[slot.0 as usize] = coefficient(-length * f64::from(value));
-        }
-        step.chunks(PAGE_SLOTS).map(Arc::from).collect()
-    }
-
     /// What an aggregation rule remembers of the round.
     pub fn sums(&self) -> RoundRecords {
         RoundRecords::of_blocks(&self.blocks(), self.typical, self.unit)
@@ -189,7 +174,7 @@ pub struct Candidates<'a> {
     pub excluded: &'a [Origin],
     /// The reputation of members from earlier rounds ([`crate::aggregation::Reputation`]).
     pub reputation: &'a [Option<f64>],
-    /// The members that judges or ratings have rejected. They are compared, but get no weight.
+    /// The members that judges have rejected. They are compared, but get no weight.
     pub rejected: &'a [Origin],
     /// The weight that [MoNNA](super::monna) gives each origin. A missing one is 1.
     pub weights: &'a [f32],

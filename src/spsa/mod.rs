@@ -9,12 +9,11 @@
 //! | Members that most others oppose are left out. | [`aggregation`] | |
 //! | The mean of the others moves the model. | [`update`] | |
 //! | Once a height is decided, the members' momenta set their weights. | [`monna`] | *MoNNA* |
-//! | Where momenta do not fit, members check by new probes whose records have helped. | [`rating`] | |
 //!
 //! [`size`] fits the rounds to the members' speed and links, and [`keeping_up`] lets a member sit out
 //! that is too slow even so. A [`costly`] loss gets short records, and a learning rate from its [`curvature`].
 //! With a linear head, members draw from [`row_parts`]. In a large run with a cheap loss, only a [`committee`] sends.
-//! `protocol/training/projected/spsa.rs`
+//! `protocol/training/projected/estimator/spsa/`
 //! connects these parts to gossip and consensus.
 
 pub mod aggregation;
@@ -28,7 +27,6 @@ pub mod lb8;
 pub mod monna;
 pub mod outcome;
 pub mod probe;
-pub mod rating;
 pub mod row_parts;
 pub mod size;
 pub mod update;

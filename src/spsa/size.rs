@@ -66,7 +66,7 @@ pub fn settings(manifest: &Manifest, row_s: Option<f64>, fixed: Option<u16>) -> 
 }
 
 /// Whether a [committee](super::committee) suffices if a probe takes `probe_s` seconds: its members then fill all slots
-/// within a round. Its defense needs momenta, since ratings would need the word of members that do not send.
+/// within a round. Their momenta must fit, since a seat is too short for the judges alone.
 pub fn is_cheap(manifest: &Manifest, probe_s: f64) -> bool {
     probe_s * manifest.assignment_len(SEATS) as f64 <= ROUND_S
         && manifest.has_room_for_momenta(SEATS)

@@ -55,6 +55,6 @@ fn many_members_with_short_records_all_count() {
     let flags =
         "--nodes 48 --family exponential --rates uniform --model softmax --batch 16 --probes 24";
     let network = finished(&plan(&format!("{flags} --rounds 32 --rounds-per-height 4")), |_| ());
-    let left_out = super::ratings::left_out(&network);
+    let left_out = super::momenta::left_out(&network);
     assert!(left_out.iter().sum::<u64>() <= 32 * 48 / 100, "{left_out:?}");
 }

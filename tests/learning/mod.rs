@@ -3,11 +3,11 @@
 
 mod committee;
 mod costly;
+mod judges;
 mod loss;
 mod members;
 mod momenta;
 mod own_rows;
-mod ratings;
 mod simulated;
 mod sparse;
 mod spsa;

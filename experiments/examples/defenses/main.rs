@@ -44,13 +44,9 @@ enum Defense {
     Default,
     NoCosines,
     NoBound,
-    NoEarlierJudges,
-    NoLaterJudges,
-    NoJudges,
-    /// The default, and ratings with their ballots and drift
-    WithRatings,
-    /// What runs get whose momenta do not fit
-    Ratings,
+    NoSlope,
+    NoCurvature,
+    NoTakingBack,
     /// Only the scaling of records to the median length
     Clipping,
     /// The plain mean
@@ -68,14 +64,9 @@ impl Defense {
             Defense::Default | Defense::Paper => {}
             Defense::NoCosines => overrides.parts.cosines = false,
             Defense::NoBound => overrides.parts.bound = false,
-            Defense::NoEarlierJudges => overrides.parts.earlier_judges = false,
-            Defense::NoLaterJudges => overrides.parts.later_judges = false,
-            Defense::NoJudges => {
-                overrides.parts.earlier_judges = false;
-                overrides.parts.later_judges = false;
-            }
-            Defense::WithRatings => overrides.parts.ratings = true,
-            Defense::Ratings => manifest.subspace.parameters = 0,
+            Defense::NoSlope => overrides.parts.slope = false,
+            Defense::NoCurvature => overrides.parts.curvature = false,
+            Defense::NoTakingBack => overrides.parts.reach = false,
             Defense::Clipping | Defense::None => {
                 overrides.rule = Some(Arc::new(Mean));
                 overrides.is_unclipped = self == Defense::None;

@@ -15,9 +15,10 @@ undertow anchor anchor:0.25 ambush credit pump sway turns scapegoat ballast asce
 FILES = "exact_ascent steady unlearn two_victims edge trap steer heist"
 
 # The number of nodes and of liars, and the flag for their shards.
+SIZES = {"7": (7, 2), "10": (10, 3), "3of16": (16, 3), "5of16": (16, 5), "40": (40, 13), "64": (64, 12)}
 CASES = {
-    f"{nodes}-{shards}": (nodes, liars, "--shards=iid" if shards == "iid" else f"--dirichlet={shards}")
-    for nodes, liars in [(7, 2), (10, 3), (16, 3), (16, 5), (40, 13), (64, 12)]
+    f"{name}-{shards}": (nodes, liars, "--shards=iid" if shards == "iid" else f"--dirichlet={shards}")
+    for name, (nodes, liars) in SIZES.items()
     for shards in ["iid", "1", "0.1"]
 }
 

@@ -350,7 +350,7 @@ impl Daemon {
             Measured::Gradients(assignment, grads) => Input::Gradients { assignment, grads },
             Measured::Trained(trained) => Input::Trained(trained),
             Measured::Distance(distance) => Input::Distance(distance),
-            Measured::Rated(objections) => Input::Rated(objections),
+            Measured::Judged(opinions) => Input::Judged(opinions),
             Measured::Validated(loss) => Input::Validated(loss),
         })
     }

@@ -110,7 +110,7 @@ impl Daemon {
             }
             Output::Distance => self.compute.trainer.distance(),
             Output::Validate(taken_back) => self.compute.trainer.validate(taken_back),
-            Output::Rate(job) => self.compute.trainer.rate(job),
+            Output::Judge(job) => self.compute.trainer.judge(job),
             Output::Trail(trail) => self.compute.trainer.trail(trail),
             Output::Repeat(assignment) => self.compute.trainer.repeat(assignment),
             Output::Apply(changes) => self.compute.trainer.apply(changes),

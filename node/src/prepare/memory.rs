@@ -5,6 +5,8 @@ use anyhow::{Result, bail};
 use rumormill::model::direction::PAGE_SLOTS;
 use rumormill::run::manifest::Manifest;
 use rumormill::sparse::update::SENDERS_MAX;
+use rumormill::spsa::monna::circle::SUBJECTS_MAX;
+use rumormill::spsa::monna::momenta;
 
 use crate::prepare::prepared::Prepared;
 
@@ -30,10 +32,16 @@ fn of_past_rounds(manifest: &Manifest, update: usize, records: usize) -> usize {
         + rounds(manifest, RECORD_HEIGHTS) * records
 }
 
-/// The momenta that a node keeps. A number has two bytes, and four while a height is added.
+/// The momenta that a node keeps.
 fn of_momenta(manifest: &Manifest, members: usize) -> usize {
+    // In the run's state, a number has two bytes, and four while a height is added.
     let len = manifest.momentum_len(members).unwrap_or(0);
-    (2 * MOMENTA_COPIES + 4) * len * manifest.senders_of(members)
+    let mut bytes = (2 * MOMENTA_COPIES + 4) * len * manifest.senders_of(members);
+    if manifest.probes_momenta() && manifest.faulty_of(members) > 0 {
+        let parameters = manifest.subspace.parameters as usize;
+        bytes += size_of::<f32>() * momenta::numbers(members.min(SUBJECTS_MAX), parameters);
+    }
+    bytes
 }
 
 /// What a node keeps of rounds of SPSA, in each of which all members make this number of `probes`.

@@ -7,8 +7,8 @@ use bincode::{Decode, Encode};
 use super::projected::{EstimatorOutcome, ProjectedOutcome, ProjectedSettings};
 use crate::base::id::{Origin, Round};
 use crate::consensus::ledger::SegmentLimits;
+use crate::protocol::decided::decision::TakenBack;
 use crate::protocol::decided::decision::{Decision, Sequel, Update};
-use crate::protocol::decided::timeline::TakenBack;
 use crate::protocol::released::habit::Habit;
 use crate::run::attendance::Attendance;
 use crate::run::credit::Credit;
@@ -207,6 +207,7 @@ impl HeightOutcome {
             rounds: first_round(self.height)..first_round(self.height + 1),
             update,
             momentum: None,
+            reweighing: None,
             taken_back: rollback.map(|it| TakenBack::by(&it, manifest.rounds_per_height)),
             best: best.map(|best| first_round(best.heights)),
             sequel: Sequel {

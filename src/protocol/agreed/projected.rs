@@ -11,7 +11,8 @@ use crate::aggregation::quorum::Duty;
 use crate::base::id::Origin;
 use crate::run::manifest::Manifest;
 use crate::run::stopping::Schedule;
-use crate::spsa::monna::Momenta;
+use crate::spsa::monna::bound::Momenta;
+use crate::spsa::monna::score::Score;
 use crate::spsa::outcome::{SpsaOutcome, SpsaSettings};
 use crate::subspace::audit::{Sample, Watch};
 use crate::subspace::black_box::noise::TwinSchedule;
@@ -148,15 +149,25 @@ impl EstimatorOutcome {
 pub(in crate::protocol) struct DefenseOutcome {
     /// How members agreed with each other in all rounds up to this height, if they are compared.
     pub reputation: Reputation,
-    /// The members that ratings leave out in this height, or judges in the next one, in order.
+    /// The members that the judges leave out in the next height, in order.
     pub rejected: Vec<Origin>,
     /// The most weight of each origin in the next height. A missing one is 1.
     pub weights: Vec<f32>,
+    /// What the judges of each origin have found, with SPSA.
+    pub scores: Vec<Score>,
     /// The members' momenta after this height. They are large, so only the newest outcome has them.
     pub momenta: Option<Arc<Momenta>>,
 }
 
 impl DefenseOutcome {
+    pub(crate) fn weight(&self, member: Origin) -> f32 {
+        self.weights.get(member.index()).copied().unwrap_or(1.0)
+    }
+
+    pub(crate) fn score(&self, member: Origin) -> Score {
+        self.scores.get(member.index()).copied().unwrap_or_default()
+    }
+
     /// Forgets the trust of a place's last member, because a new one takes it.
     pub(crate) fn forget(&mut self, place: Origin) {
         self.reputation.forget(place.index());
@@ -164,6 +175,7 @@ impl DefenseOutcome {
         if let Some(weight) = self.weights.get_mut(place.index()) {
             *weight = 1.0;
         }
+        self.scores.get_mut(place.index()).map(std::mem::take);
         if let Some(momenta) = &mut self.momenta {
             Arc::make_mut(momenta).forget(place);
         }
@@ -173,7 +185,8 @@ impl DefenseOutcome {
         let parameters = manifest.subspace.parameters;
         self.rejected.is_sorted_by(|a, b| a < b)
             && self.rejected.last().is_none_or(|last| last.index() < roster_len)
-            && self.weights.len() <= roster_len
+            && self.weights.len().max(self.scores.len()) <= roster_len
+            && self.scores.iter().all(Score::is_plausible)
             && self.weights.iter().all(|weight| (0.0..=1.0).contains(weight))
             && self.momenta.as_ref().is_none_or(|all| all.is_plausible(roster_len, parameters))
             && self.reputation.is_plausible(roster_len)

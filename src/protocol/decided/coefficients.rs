@@ -1,6 +1,6 @@
 //! From a certified height's bytes and its decision to the coefficients of its rounds.
 
-use super::decision::{Counting, Update, Weighed};
+use super::decision::{Counting, Reweighing, Update, Weighed};
 use super::timeline::Coefficients;
 use crate::aggregation::Choice;
 use crate::base::id::{Origin, Round, RunId};
@@ -34,6 +34,7 @@ impl Counting {
         block: &'a CertifiedBlock,
         within: usize,
         weighed: &Weighed,
+        reweighings: &[&Reweighing],
     ) -> Option<Counted<'a>> {
         let is_valid = self.roster_len <= ROSTER_LEN_MAX
             && weighed.faulty <= self.roster_len
@@ -43,7 +44,10 @@ impl Counting {
         if !is_valid {
             return None;
         }
-        let weights = weighed.weights.numbers(self.roster_len, 0.0)?;
+        let mut weights = weighed.weights.numbers(self.roster_len, 0.0)?;
+        for reweighing in reweighings {
+            reweighing.lower(&mut weights);
+        }
         let mut bytes = Vec::new();
         for segment in block.segments.iter() {
             let origin = Origin(segment.origin);
@@ -58,20 +62,21 @@ impl Counting {
 }
 
 impl Update {
-    /// The coefficients of a round, whose place in the height is `within`. `None` if the numbers
-    /// are impossible.
+    /// The coefficients of a round, whose place in the height is `within`, after these
+    /// `reweighings`. `None` if the numbers are impossible.
     pub(super) fn coefficients(
         &self,
         draws: &RunId,
         block: &CertifiedBlock,
         round: Round,
         within: usize,
+        reweighings: &[&Reweighing],
     ) -> Option<Coefficients> {
         match self {
             Update::Blocks { counting, table, limit, rounds } if table.is_valid() => {
                 let decided = rounds.get(within)?;
                 let Counted { bytes, choice } =
-                    counting.counted(block, within, &decided.weighed)?;
+                    counting.counted(block, within, &decided.weighed, reweighings)?;
                 let deal = Deal::new(*table, draws, round, counting.roster_len, &counting.dealt_to);
                 let values = Values::new(*limit, deal, counting.exponent, &bytes);
                 let faulty = decided.weighed.faulty;
@@ -81,7 +86,7 @@ impl Update {
             Update::Slots { counting, dealing, clipping, rounds } if dealing.is_valid() => {
                 let decided = rounds.get(within)?;
                 let Counted { bytes, choice } =
-                    counting.counted(block, within, &decided.weighed)?;
+                    counting.counted(block, within, &decided.weighed, reweighings)?;
                 let values = values_of_bytes(counting.exponent);
                 let mut assignments = MemberUpdates::default();
                 for (origin, part) in bytes {

@@ -4,10 +4,10 @@ use std::collections::BTreeMap;
 
 use bincode::{Decode, Encode};
 
-use super::timeline::TakenBack;
 use crate::aggregation::Combining;
 use crate::base::id::Origin;
 use crate::consensus::blob::BlobId;
+use crate::run::guard::Rollback;
 use crate::sparse::fragment::Fragment;
 use crate::sparse::update::Weight;
 use crate::spsa::aggregation::SizeLimit;
@@ -23,10 +23,64 @@ pub struct Decision {
     pub(in crate::protocol) update: Update,
     /// How the updates of the run grow after their rounds.
     pub(in crate::protocol) momentum: Option<OuterMomentum>,
+    pub(in crate::protocol) reweighing: Option<Reweighing>,
     pub(in crate::protocol) taken_back: Option<TakenBack>,
     /// The number of rounds in the best model, if the run ends here with an earlier one.
     pub(in crate::protocol) best: Option<u64>,
     pub(in crate::protocol) sequel: Sequel,
+}
+
+impl Decision {
+    /// Whether it lowers the weights of earlier records.
+    pub fn reweighs(&self) -> bool {
+        self.reweighing.is_some()
+    }
+}
+
+/// A return to an earlier model. All numbers count rounds.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Encode, Decode)]
+pub(in crate::protocol) struct TakenBack {
+    /// It applies once so many are closed.
+    pub at: u64,
+    /// The run returns to the model after so many.
+    pub to: u64,
+    /// The first round that counts again.
+    pub resumes: u64,
+}
+
+impl TakenBack {
+    pub(crate) fn by(rollback: &Rollback, rounds_per_height: u32) -> TakenBack {
+        let rounds = |heights: u64| heights * u64::from(rounds_per_height);
+        TakenBack {
+            at: rounds(rollback.height + 1),
+            to: rounds(rollback.to.heights),
+            resumes: rounds(rollback.resumes()),
+        }
+    }
+}
+
+/// Lower weights for the records of some rounds, in all models after the last of these.
+#[derive(Clone, Debug, PartialEq, Encode, Decode)]
+pub(in crate::protocol) struct Reweighing {
+    pub rounds: std::ops::Range<u64>,
+    /// The weight towards which each origin's falls. One that is missing keeps its own.
+    pub limits: ByOrigin,
+    /// The part of the way that they fall.
+    pub share: f64,
+}
+
+impl Reweighing {
+    /// Lowers the `weights` of one of its rounds.
+    pub(crate) fn lower(&self, weights: &mut [f64]) {
+        for (limit, group) in &self.limits.0 {
+            for origin in group {
+                if let Some(weight) = weights.get_mut(origin.index()) {
+                    let cut = self.share * (*weight - limit);
+                    *weight -= cut.max(0.0).min(*weight);
+                }
+            }
+        }
+    }
 }
 
 /// What a later release needs to follow the run's voters, and to make its successor.

@@ -62,8 +62,9 @@ pub fn replay<'a>(
     }
     let Some(&(Some(block), last)) = heights[in_model..].last() else { return Ok(()) };
     let taken_back = heights.iter().filter_map(|(_, decision)| decision.taken_back).collect();
+    let reweighings = heights.iter().filter_map(|(_, it)| it.reweighing.clone()).collect();
     let span = Span {
-        timeline: Timeline { momentum: last.momentum, taken_back },
+        timeline: Timeline { momentum: last.momentum, taken_back, reweighings },
         before: heights[in_model].1.rounds.start,
         after: last.best.unwrap_or(last.rounds.end),
     };
@@ -92,6 +93,8 @@ impl Span {
     /// Whether the two models contain a round's update differently.
     fn changes(&self, round: u64) -> bool {
         self.timeline.multiple(round, self.before) != self.timeline.multiple(round, self.after)
+            || self.timeline.reweighings_of(round, self.before)
+                != self.timeline.reweighings_of(round, self.after)
     }
 
     /// Goes this way with projected gradients.
@@ -110,13 +113,22 @@ impl Span {
                 if !self.changes(round) {
                     continue;
                 }
-                let pages = block
-                    .and_then(|block| {
-                        update.coefficients(&basis.draws, block, Round(round), within)
-                    })
-                    .ok_or(Unreadable::Impossible(round))?;
-                let from = self.timeline.held(&pages, round, self.before);
-                let to = self.timeline.held(&pages, round, self.after);
+                let held = |closed: u64| {
+                    if self.timeline.multiple(round, closed).is_none() {
+                        return Some(Vec::new());
+                    }
+                    let lowered = self.timeline.reweighings_of(round, closed);
+                    let pages = update.coefficients(
+                        &basis.draws,
+                        (*block)?,
+                        Round(round),
+                        within,
+                        &lowered,
+                    )?;
+                    Some(self.timeline.held(&pages, round, closed))
+                };
+                let from = held(self.before).ok_or(Unreadable::Impossible(round))?;
+                let to = held(self.after).ok_or(Unreadable::Impossible(round))?;
                 updates
                     .extend(differences(round, &from, &to).iter().map(|page| page.update(basis)));
                 if updates.len() >= PAGES_TOGETHER {

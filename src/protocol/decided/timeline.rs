@@ -2,38 +2,14 @@
 
 use std::sync::Arc;
 
-use bincode::{Decode, Encode};
-
+use super::decision::{Reweighing, TakenBack};
 use crate::base::id::Round;
 use crate::model::params::scaled;
-use crate::run::guard::Rollback;
 use crate::spsa::update::PageChange;
 use crate::subspace::outer_momentum::OuterMomentum;
 
 /// The coefficients of a round, by page.
 pub(in crate::protocol) type Coefficients = Vec<Arc<[i64]>>;
-
-/// A return to an earlier model. All numbers count rounds.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Encode, Decode)]
-pub(in crate::protocol) struct TakenBack {
-    /// It applies once so many are closed.
-    pub at: u64,
-    /// The run returns to the model after so many.
-    pub to: u64,
-    /// The first round that counts again.
-    pub resumes: u64,
-}
-
-impl TakenBack {
-    pub(crate) fn by(rollback: &Rollback, rounds_per_height: u32) -> TakenBack {
-        let rounds = |heights: u64| heights * u64::from(rounds_per_height);
-        TakenBack {
-            at: rounds(rollback.height + 1),
-            to: rounds(rollback.to.heights),
-            resumes: rounds(rollback.resumes()),
-        }
-    }
-}
 
 /// What happens to updates after their rounds.
 #[derive(Debug, Default)]
@@ -41,6 +17,7 @@ pub(in crate::protocol) struct Timeline {
     pub momentum: Option<OuterMomentum>,
     /// From the oldest on.
     pub taken_back: Vec<TakenBack>,
+    pub reweighings: Vec<Reweighing>,
 }
 
 impl Timeline {
@@ -57,6 +34,30 @@ impl Timeline {
         });
         let age = closed.checked_sub(round + 1)?;
         Some(self.momentum.map_or(1.0, |momentum| momentum.multiple(age)))
+    }
+
+    /// Whether the model after `closed` rounds has a reweighing whose rounds have this `end`. A
+    /// return to an earlier model also undoes the reweighings since then.
+    pub(crate) fn has_reweighing(&self, end: u64, closed: u64) -> bool {
+        let undoes = |back: &TakenBack| back.at <= closed && back.to < end && end <= back.at;
+        end <= closed && !self.taken_back.iter().any(undoes)
+    }
+
+    /// What has lowered a round's weights in the model after `closed` rounds.
+    pub(crate) fn reweighings_of(&self, round: u64, closed: u64) -> Vec<&Reweighing> {
+        let applies = |it: &&Reweighing| {
+            it.rounds.contains(&round) && self.has_reweighing(it.rounds.end, closed)
+        };
+        self.reweighings.iter().filter(applies).collect()
+    }
+
+    /// The first round that the models after these numbers of closed rounds may contain differently.
+    pub(crate) fn first_changed(&self, earlier: u64, later: u64) -> u64 {
+        let returns = self.taken_back.iter().filter(|back| earlier < back.at && back.at <= later);
+        let earlier = returns.map(|back| back.to).fold(earlier, u64::min);
+        let reweighed = self.reweighings.iter().map(|it| &it.rounds);
+        let reweighed = reweighed.filter(|rounds| earlier < rounds.end && rounds.end <= later);
+        reweighed.map(|rounds| rounds.start).fold(earlier, u64::min).saturating_sub(self.growing())
     }
 
     /// A round's coefficients in the model after `closed` rounds, if its update has these `pages`.
@@ -88,6 +89,7 @@ pub(in crate::protocol) fn differences(
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::protocol::decided::decision::ByOrigin;
 
     #[test]
     fn differences_are_the_pages_that_differ() {
@@ -104,10 +106,26 @@ mod tests {
     }
 
     #[test]
+    fn a_rollback_undoes_the_reweighings_since_its_model_and_no_others() {
+        let reweighing =
+            |rounds| Reweighing { rounds, limits: ByOrigin::of(&[0.0], 1.0), share: 1.0 };
+        let timeline = Timeline {
+            momentum: None,
+            taken_back: vec![TakenBack { at: 8, to: 4, resumes: 10 }],
+            reweighings: [0..4, 1..6, 2..12].map(reweighing).into(),
+        };
+        let ends = |closed| -> Vec<u64> {
+            timeline.reweighings_of(3, closed).iter().map(|it| it.rounds.end).collect()
+        };
+        assert_eq!([3, 7, 8, 12].map(ends), [vec![], vec![4, 6], vec![4], vec![4, 12]]);
+        assert_eq!(timeline.first_changed(7, 8), 1);
+    }
+
+    #[test]
     fn rounds_before_a_rollback_stay_as_they_were_in_the_model_to_which_it_returns() {
         let momentum = OuterMomentum::USUAL;
         let taken_back = vec![TakenBack { at: 8, to: 4, resumes: 10 }];
-        let timeline = Timeline { momentum: Some(momentum), taken_back };
+        let timeline = Timeline { momentum: Some(momentum), taken_back, reweighings: Vec::new() };
         assert_eq!(timeline.multiple(3, 7), Some(momentum.multiple(3)));
         assert_eq!(timeline.multiple(3, 20), Some(momentum.multiple(0)));
         assert_eq!([4, 9].map(|round| timeline.multiple(round, 20)), [None, None]);

@@ -13,4 +13,5 @@ mod newest_rules;
 mod outcome;
 mod rulesets;
 pub(super) mod snapshot;
+pub(super) mod spsa;
 pub(super) mod subspace;

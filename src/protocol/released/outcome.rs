@@ -22,7 +22,7 @@ use crate::sparse::outcome::SparseOutcome;
 use crate::sparse::plan::Plan;
 use crate::sparse::progress::Stage;
 use crate::spsa::committee::Committee;
-use crate::spsa::monna::Momenta;
+use crate::spsa::monna::bound::Momenta;
 use crate::spsa::outcome::SpsaOutcome;
 use crate::spsa::size::RoundSize;
 use crate::subspace::audit::{Sample, Watch};
@@ -214,7 +214,7 @@ impl From<ProjectedOutcome> for Flat {
     fn from(outcome: ProjectedOutcome) -> Flat {
         let ProjectedOutcome { quotas, exponent_next, lengths, audits, watch, estimator, defense } =
             outcome;
-        let DefenseOutcome { reputation, rejected, weights, momenta } = defense;
+        let DefenseOutcome { reputation, rejected, weights, momenta, .. } = defense;
         let SubspaceOutcome { pace } = estimator.subspace().cloned().unwrap_or_default();
         let BlackBoxOutcome { calls, search } = estimator.black_box().cloned().unwrap_or_default();
         let SpsaOutcome { size_next, committee } = estimator.spsa().cloned().unwrap_or_default();
@@ -264,7 +264,7 @@ impl From<Flat> for ProjectedOutcome {
         } else {
             EstimatorOutcome::Nothing
         };
-        let defense = DefenseOutcome { reputation, rejected, weights, momenta };
+        let defense = DefenseOutcome { reputation, rejected, weights, scores: Vec::new(), momenta };
         ProjectedOutcome { quotas, exponent_next, lengths, audits, watch, estimator, defense }
     }
 }

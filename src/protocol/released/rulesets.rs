@@ -1,10 +1,15 @@
 //! The rules of each release.
 
-use super::subspace;
+use super::{spsa, subspace};
 use crate::run::manifest::{Manifest, ManifestError, PROTOCOL_VERSION, require};
 use crate::run::ruleset::{Ruleset, SparseRuleset, SubspaceRuleset};
 
-pub(super) const RELEASE_0_8: Ruleset = Ruleset { mended_tables: false, ..Ruleset::PRESENT };
+pub(super) const RELEASE_0_8: Ruleset = Ruleset {
+    mended_tables: false,
+    probed_momenta: false,
+    spsa_aggregator: spsa::aggregator,
+    ..Ruleset::PRESENT
+};
 
 pub(super) const RELEASE_0_7: Ruleset = Ruleset {
     awaited_members: false,

@@ -336,10 +336,11 @@ impl Manifest {
         }
     }
 
-    /// Number of heights that this run may take back, by its guard and its validation rows.
+    /// Number of heights that this run may take back, by its guard, its validation rows and its defense.
     pub fn revocable(&self) -> u64 {
         let Reach { rollback, end } = self.reach();
-        rollback * u64::from(self.guard) + end * u64::from(self.validation_rows > 0)
+        let reweighed = crate::spsa::monna::reach::heights_max(self);
+        rollback * u64::from(self.guard) + end * u64::from(self.validation_rows > 0) + reweighed
     }
 
     /// The number of gradients that a member computes in a round: usually, or with the sparse method at least.

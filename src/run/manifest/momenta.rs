@@ -1,4 +1,4 @@
-//! Which runs keep a momentum for each member ([`crate::spsa::monna`]).
+//! Which runs keep a momentum for each member, and who keeps it.
 
 use smart_default::SmartDefault;
 
@@ -16,28 +16,35 @@ fn momenta_fit(members: usize, parameters: u64) -> bool {
     members <= MEMBERS_MAX && (1..=NUMBERS_MAX / members.max(1) as u64).contains(&parameters)
 }
 
-/// The parts of MoNNA that act. Only an experiment changes them, to show what each one gains.
+/// The parts of [SPSA's defense](crate::spsa::monna) that act. Only an experiment changes them, to
+/// show what each one gains.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, SmartDefault)]
 #[expect(clippy::struct_excessive_bools, reason = "each part is switched on its own")]
 pub struct Parts {
     /// The comparison within rounds.
     #[default(true)]
     pub cosines: bool,
-    /// The weights of the bound.
+    /// The slope along a momentum.
+    #[default(true)]
+    pub slope: bool,
+    /// The curvature along it.
+    #[default(true)]
+    pub curvature: bool,
+    /// The bound on its distance from its neighbors, with the panels of records.
     #[default(true)]
     pub bound: bool,
-    /// The others' earlier records as judges.
+    /// Taking back earlier records.
     #[default(true)]
-    pub earlier_judges: bool,
-    /// Their later records as judges.
-    #[default(true)]
-    pub later_judges: bool,
-    /// [Ratings](crate::spsa::rating), although the run has momenta.
-    pub ratings: bool,
+    pub reach: bool,
 }
 
 impl Manifest {
-    /// Whether the run begins with momenta.
+    /// Whether members [probe each other's momenta](crate::spsa::monna).
+    pub fn probes_momenta(&self) -> bool {
+        self.has_spsa_defense() && self.ruleset().probed_momenta
+    }
+
+    /// Whether the run's state begins with [momenta](crate::spsa::monna::bound).
     pub fn has_momenta(&self) -> bool {
         self.momentum_len(0).is_some()
     }
@@ -45,11 +52,6 @@ impl Manifest {
     /// Whether the momenta of this number of members would fit.
     pub fn has_room_for_momenta(&self, members: usize) -> bool {
         momenta_fit(members, self.subspace.parameters)
-    }
-
-    /// Whether the run has SPSA and momenta, and so compares members by [their cosines](crate::aggregation::Cosines).
-    pub fn has_cosines(&self) -> bool {
-        self.has_spsa_defense() && self.has_momenta()
     }
 
     /// The length of each member's momentum in a height with this number of members. `None` if it has no momenta.

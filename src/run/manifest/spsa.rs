@@ -4,11 +4,14 @@ use serde::{Deserialize, Serialize};
 
 use super::check::{ROWS_MAX, check_ranges, require};
 use super::{Manifest, ManifestError, MethodKind, is_default};
-use crate::aggregation::Rule;
+use crate::aggregation::{Aggregator, Cosines, Rule};
 use crate::base::float::pow2_f64;
 
 /// The size of a [committee](crate::spsa::committee), and the most voters. The defense is measured up to this number of members.
 pub const SEATS: usize = 40;
+
+/// A cosine of records with fewer probes has more noise than the margin of its test.
+const SHORT_PROBES: u16 = 45;
 
 /// The probes of the first rounds. The sizes of later ones follow the members' speed and links.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -79,11 +82,17 @@ impl Default for Width {
 }
 
 impl Manifest {
-    /// Whether the run has SPSA with its default defense. That has [momenta](crate::spsa::monna) where they fit, and
-    /// [ratings](crate::spsa::rating) elsewhere.
+    /// Whether the run has SPSA with its default defense.
     pub fn has_spsa_defense(&self) -> bool {
         let is_monna = matches!(self.subspace.selection, Rule::Nna | Rule::Nnm);
         self.spsa.is_some() && is_monna && self.subspace.overrides.rule.is_none()
+    }
+
+    /// The test within the rounds of that defense.
+    pub(crate) fn cosines(&self) -> &'static dyn Aggregator {
+        let is_short =
+            |spsa: Spsa| spsa.costly.is_some() || (spsa.fixed && spsa.probes < SHORT_PROBES);
+        if self.spsa.is_some_and(is_short) { &Cosines::OF_SHORT_RECORDS } else { &Cosines::USUAL }
     }
 
     /// Whether the run waits, within bounds, for members that are slow or far away.

@@ -7,7 +7,7 @@ use smart_default::SmartDefault;
 
 use super::check::{ROWS_MAX, check_ranges, require};
 use super::{DataMode, Manifest, ManifestError, MethodKind, Parts, is_default};
-use crate::aggregation::{Aggregator, Cosines, Opposition, Rule};
+use crate::aggregation::{Aggregator, Rule};
 use crate::consensus::roster::ROSTER_LEN_MAX;
 use crate::data::shard::Shards;
 use crate::model::direction::{Basis, PAGE_SLOTS, usual_shared_slots};
@@ -193,7 +193,7 @@ impl Manifest {
     /// The aggregation rule.
     pub fn rule(&self) -> &dyn Aggregator {
         if self.has_spsa_defense() {
-            return if self.has_cosines() { &Cosines } else { &Opposition };
+            return (self.ruleset().spsa_aggregator)(self);
         }
         match &self.subspace.overrides.rule {
             Some(own) => &**own,

@@ -205,6 +205,19 @@ fn decisions_give_the_model_of_each_rule() {
 }
 
 #[test]
+fn decisions_give_the_model_after_judges_have_taken_records_back() {
+    let spsa = json!({"probes": 12, "rows": 2, "fixed": true});
+    let settings = json!({
+        "method": "spsa", "spsa": spsa, "selection": "nna", "redundancy": 3, "guard": true,
+        "rounds": 96,
+    });
+    let finished = run_with(manifest(&settings), 2, FaultKind::SignFlip);
+    let takes_back = |entry: &Entry| matches!(entry, Entry::Decided(_, it) if it.reweighs());
+    assert!(finished.log.iter().any(takes_back));
+    finished.check();
+}
+
+#[test]
 fn decisions_give_the_model_of_local_steps_with_audits() {
     let finished = run(local_steps(&json!({"audit_permille": 300})));
     assert!(finished.events.iter().any(|event| matches!(event, Event::Suspected { .. })));

@@ -98,13 +98,12 @@ impl<T: Trainer> Simulation<T> {
                     let grads = self.trainer.repeat(node, &assignment);
                     self.measured(node, assignment, grads);
                 }
-                Output::Rate(job) => {
-                    let objections = self.trainer.rate(node, &job);
+                Output::Judge(job) => {
+                    let opinions = self.trainer.judge(node, &job);
                     let rows = f64::from(job.rows) / f64::from(self.manifest.batch.div_ceil(4));
-                    let passes =
-                        (job.records.len() + 1) as f64 * rows * self.trainer.plain_pass_factor();
-                    let rows = (job.records.len() as u64 + 1) * u64::from(job.rows);
-                    self.compute_rows(node, passes.ceil() as u64, rows, Input::Rated(objections));
+                    let passes = job.losses() as f64 * rows * self.trainer.plain_pass_factor();
+                    let rows = job.losses() as u64 * u64::from(job.rows);
+                    self.compute_rows(node, passes.ceil() as u64, rows, Input::Judged(opinions));
                 }
                 Output::Distance => {
                     let distance = self.trainer.distance(node);

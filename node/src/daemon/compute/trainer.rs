@@ -16,7 +16,8 @@ use rumormill::model::params::State;
 use rumormill::run::manifest::Manifest;
 use rumormill::sparse::job::{Job, LoopReport, Trained};
 use rumormill::sparse::member::Member;
-use rumormill::spsa::rating::job::{Objections, RatingJob};
+use rumormill::spsa::monna::job::JudgingJob;
+use rumormill::spsa::monna::opinion::Opinions;
 use rumormill::subspace::job::{Assignment, Trail};
 use rumormill::subspace::learning_rate::Distance;
 use tokio::sync::{mpsc, oneshot};
@@ -46,8 +47,8 @@ pub enum Measured {
     Distance(Distance),
     /// The validation loss ([`Learner::validate`]).
     Validated(Option<f64>),
-    /// This member's opinions of the others ([`Learner::rate`]).
-    Rated(Objections),
+    /// This member's opinions of the others ([`Learner::judge`]).
+    Judged(Opinions),
 }
 
 /// A report on the present model.
@@ -78,8 +79,8 @@ pub trait Measurement: Send {
     fn measure(&mut self, learner: &mut Learner, assignment: &Assignment) -> Vec<f64>;
     /// Takes what the node sees of the run now.
     fn observe(&mut self, sight: Sight);
-    /// See [`Learner::rate`].
-    fn rate(&mut self, job: &RatingJob) -> Objections;
+    /// See [`Learner::judge`].
+    fn judge(&mut self, learner: &mut Learner, job: &JudgingJob) -> Opinions;
     /// See [`Learner::train`].
     fn train(&mut self, learner: &mut Learner, job: &Job) -> Trained;
     /// See [`Learner::train_ahead`].
@@ -110,7 +111,7 @@ enum Computation {
     Measure(Assignment),
     Trail(Trail),
     Repeat(Assignment),
-    Rate(RatingJob),
+    Judge(JudgingJob),
     Distance,
     Validate(Vec<Change>),
     Rows(Arc<Vec<u32>>),
@@ -167,9 +168,9 @@ impl Trainer {
         self.send(TrainerJob::Compute(Computation::Repeat(assignment)));
     }
 
-    /// Asks for probes along whole records.
-    pub fn rate(&self, job: RatingJob) {
-        self.send(TrainerJob::Compute(Computation::Rate(job)));
+    /// Asks for probes along the momenta of members.
+    pub fn judge(&self, job: JudgingJob) {
+        self.send(TrainerJob::Compute(Computation::Judge(job)));
     }
 
     /// Asks for the model's distance from the base model.
@@ -449,10 +450,10 @@ impl TrainerThread {
                 let grads = learner.repeat(&assignment);
                 return Some(Measured::Gradients(assignment, grads));
             }
-            Computation::Rate(job) => {
-                return Some(Measured::Rated(match &mut self.measurement {
-                    None => learner.rate(&job),
-                    Some(other) => other.rate(&job),
+            Computation::Judge(job) => {
+                return Some(Measured::Judged(match &mut self.measurement {
+                    None => learner.judge(&job),
+                    Some(other) => other.judge(learner, &job),
                 }));
             }
             Computation::Distance => return Some(Measured::Distance(learner.distance())),

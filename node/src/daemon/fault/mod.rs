@@ -21,7 +21,8 @@ use rumormill::protocol::Protocol;
 use rumormill::protocol::message::Response;
 use rumormill::sparse::job::{Job, Trained};
 use rumormill::sparse::member::Member;
-use rumormill::spsa::rating::job::{Objections, RatingJob};
+use rumormill::spsa::monna::job::JudgingJob;
+use rumormill::spsa::monna::opinion::Opinions;
 use rumormill::subspace::job::{Assignment, SimulatedMember};
 use tracing::warn;
 
@@ -234,8 +235,8 @@ impl Measurement for ValueAttack {
         self.sight = sight;
     }
 
-    fn rate(&mut self, job: &RatingJob) -> Objections {
-        ValueAttack::rate(self, job)
+    fn judge(&mut self, learner: &mut Learner, job: &JudgingJob) -> Opinions {
+        ValueAttack::judge(self, learner, job)
     }
 
     fn train(&mut self, learner: &mut Learner, job: &Job) -> Trained {

@@ -23,7 +23,7 @@ pub struct Defense {
     /// Whether a liar is left out only once it harms the others, as when sites have other classes.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub needs_harm: bool,
-    /// Whether records are too short to show a liar, and no audit repeats them.
+    /// Whether records are so short that a gentle push can pass, and no audit repeats them.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub has_few_probes: bool,
 }
@@ -70,8 +70,8 @@ impl fmt::Display for Defense {
             ),
             _ if self.has_few_probes => write!(
                 f,
-                "leaves out up to {updates} of its members for lying, by {by}, but the few probes of a \
-                 costly loss hide much: a liar can cost ten points of accuracy unnamed"
+                "leaves out up to {updates} of its members for lying, by {by}; with the few probes of a \
+                 costly loss, a gentle push can still cost some points of accuracy unnamed"
             ),
             1 => write!(f, "withstands 1 lying member, by {by}"),
             _ => write!(f, "withstands {updates} lying members, by {by}"),

@@ -66,7 +66,7 @@ fn causes(finding: Finding) -> &'static str {
     }
 }
 
-/// MoNNA and ratings take turns in finding the same liar, which is no news.
+/// The cosines and the judges take turns in finding the same liar, which is no news.
 fn is_same_fault(a: Finding, b: Finding) -> bool {
     let is_of_spsa =
         |finding| matches!(finding, Finding::Opposed | Finding::Useless | Finding::Doubted);

@@ -10,7 +10,8 @@ use std::sync::Arc;
 use crate::base::digest::ChainDigest;
 use crate::base::id::{Height, Round};
 use crate::learner::Change;
-use crate::protocol::decided::timeline::{Coefficients, TakenBack, Timeline, differences};
+use crate::protocol::decided::decision::{Reweighing, TakenBack};
+use crate::protocol::decided::timeline::{Coefficients, Timeline, differences};
 use crate::protocol::deciding::Deciding;
 use crate::protocol::output::{Event, Output};
 use crate::protocol::rules::Rules;
@@ -29,6 +30,8 @@ pub(in crate::protocol) struct Applied {
     pub updates: BTreeMap<u64, Arc<RoundUpdate>>,
     /// What each of them adds to the model, before it grows.
     pub coefficients: BTreeMap<u64, Coefficients>,
+    /// What it adds instead with lower weights, by the round and the closed rounds from which that holds.
+    reweighed: BTreeMap<(u64, u64), Coefficients>,
     timeline: Timeline,
     /// The coefficients of each round in the caller's model.
     in_model: BTreeMap<u64, Coefficients>,
@@ -52,7 +55,7 @@ struct Awaited {
 
 impl Applied {
     pub(crate) fn new(momentum: Option<OuterMomentum>) -> Applied {
-        Applied { timeline: Timeline { momentum, taken_back: Vec::new() }, ..Applied::default() }
+        Applied { timeline: Timeline { momentum, ..Timeline::default() }, ..Applied::default() }
     }
 
     /// The number of the last closed rounds whose updates still grow.
@@ -70,24 +73,25 @@ impl Applied {
         let revocable = rules.first_round(height.saturating_sub(rules.revocable()));
         self.updates = self.updates.split_off(&revocable);
         self.coefficients = self.coefficients.split_off(&revocable);
+        self.reweighed = self.reweighed.split_off(&(revocable, 0));
+        self.timeline.reweighings.retain(|reweighing| reweighing.rounds.end > revocable);
         self.in_model = self.in_model.split_off(&rules.first_round(height));
     }
 
     /// The coefficients of a round in the model after `closed` rounds. `None` if it is forgotten.
     fn held(&self, round: u64, closed: u64) -> Option<Coefficients> {
-        Some(self.timeline.held(self.coefficients.get(&round)?, round, closed))
+        let first = self.coefficients.get(&round)?;
+        let mut versions = self.reweighed.range((round, 0)..=(round, closed));
+        let reweighed = versions.rfind(|((_, end), _)| self.timeline.has_reweighing(*end, closed));
+        Some(self.timeline.held(reweighed.map_or(first, |(_, pages)| pages), round, closed))
     }
 
     /// The changes that lead from the model after one number of closed rounds to that after
     /// another. `None` if some of the rounds are forgotten.
     pub(crate) fn between(&self, from: u64, to: u64) -> Option<Vec<PageChange>> {
-        let earlier = from.min(to);
         let later = from.max(to);
-        let returns = self.timeline.taken_back.iter();
-        let returns = returns.filter(|back| (earlier + 1..=later).contains(&back.at));
-        let first = returns.map(|back| back.to).fold(earlier, u64::min);
         let mut changes = Vec::new();
-        for round in first.saturating_sub(self.growing())..later {
+        for round in self.timeline.first_changed(from.min(to), later)..later {
             changes.extend(differences(round, &self.held(round, from)?, &self.held(round, to)?));
         }
         Some(changes)
@@ -138,19 +142,77 @@ impl Applied {
         let Some(rollback) = last.filter(|last| last.height + 1 == state.certified()) else {
             return;
         };
-        let first = rules.first_round(rollback.to.heights).saturating_sub(self.growing());
-        let told = (first..self.closed).filter(|round| self.is_told(*round));
+        let first =
+            self.timeline.first_changed(rules.first_round(rollback.to.heights), self.closed);
+        let changes =
+            self.changes_by(first..self.closed, |all| all.note_rollbacks(&rules.manifest, state));
+        out.push(Output::Apply(Change::all(changes)));
+        out.push(Output::Event(Event::RolledBack(rollback)));
+    }
+
+    /// The coefficients of those rounds that a reweighing would change. `pages_of` gives those of a
+    /// round with other weights.
+    pub(crate) fn with_lower_weights(
+        &self,
+        reweighing: &Reweighing,
+        pages_of: impl Fn(u64, &RoundUpdate, Vec<f64>) -> Option<Coefficients>,
+    ) -> Vec<(u64, Coefficients)> {
+        let mut changed = Vec::new();
+        for (&round, update) in self.updates.range(reweighing.rounds.clone()) {
+            let mut before = update.weights.clone();
+            for earlier in self.timeline.reweighings_of(round, reweighing.rounds.end) {
+                earlier.lower(&mut before);
+            }
+            let mut weights = before.clone();
+            reweighing.lower(&mut weights);
+            if weights != before
+                && let Some(pages) = pages_of(round, update, weights)
+            {
+                changed.push((round, pages));
+            }
+        }
+        changed
+    }
+
+    /// How the caller's model would change if some rounds had these coefficients.
+    pub(crate) fn changes_with(&self, rounds: &[(u64, Coefficients)]) -> Vec<PageChange> {
+        let changes = |(round, pages): &(u64, Coefficients)| {
+            let before = self.held(*round, self.closed).unwrap_or_default();
+            differences(*round, &before, &self.timeline.held(pages, *round, self.closed))
+        };
+        rounds.iter().flat_map(changes).collect()
+    }
+
+    /// Takes the coefficients of these `rounds` after a reweighing, and returns how they change the
+    /// caller's model.
+    pub(crate) fn reweigh(
+        &mut self,
+        reweighing: &Reweighing,
+        rounds: Vec<(u64, Coefficients)>,
+    ) -> Vec<PageChange> {
+        self.timeline.reweighings.push(reweighing.clone());
+        let end = reweighing.rounds.end;
+        let versions = rounds.into_iter().map(|(round, pages)| ((round, end), pages));
+        self.changes_by(reweighing.rounds.clone(), |all| all.reweighed.extend(versions))
+    }
+
+    /// How the caller's model changes by an `edit` that concerns these rounds.
+    fn changes_by(
+        &mut self,
+        rounds: Range<u64>,
+        edit: impl FnOnce(&mut Applied),
+    ) -> Vec<PageChange> {
+        let told = rounds.filter(|round| self.is_told(*round));
         let before: Vec<_> =
             told.filter_map(|round| Some((round, self.held(round, self.closed)?))).collect();
-        self.note_rollbacks(&rules.manifest, state);
+        edit(self);
         let mut changes = Vec::new();
         for (round, before) in before {
             let after = self.held(round, self.closed).unwrap_or_default();
             changes.extend(differences(round, &before, &after));
             self.in_model.insert(round, after);
         }
-        out.push(Output::Apply(Change::all(changes)));
-        out.push(Output::Event(Event::RolledBack(rollback)));
+        changes
     }
 
     /// At the end of a run, takes back the rounds after the best model.
@@ -186,6 +248,8 @@ impl Applied {
     pub(crate) fn begin_after(&mut self, rules: &Rules, state: &RunState) {
         self.closed = rules.first_round(state.certified());
         self.note_rollbacks(&rules.manifest, state);
+        self.timeline.reweighings.clear();
+        self.reweighed.clear();
         self.best = state.best_round(&rules.manifest);
     }
 

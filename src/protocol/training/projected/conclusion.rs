@@ -11,6 +11,7 @@ use super::records::{Held, Records};
 use super::rounds::Rounds;
 use super::rules::ProjectedRules;
 use super::verdicts::{self, AUDIT_LAG, Verdicts};
+use crate::base::codec;
 use crate::base::id::Origin;
 use crate::protocol::agreed::height::{
     Conclusion, HeightOutcome, LEARNING_RATE_MAX, LEARNING_RATE_MIN, MethodOutcome,
@@ -35,7 +36,8 @@ pub(in crate::protocol) fn conclude(
     let manifest = &run.rules.manifest;
     let records = Records::of(deciding, deciding.certified(), None).expect("it is decided");
     let updates = rounds.applied.updates_of(run.rules.rounds_of(records.settings.height));
-    let height = &DecidedHeight::new(run, records, &updates, rules.report_layout(manifest));
+    let layout = rules.report_layout(manifest, records.settings.roster_len);
+    let height = &DecidedHeight::new(held, records, &updates, layout);
 
     // Who has worked, and what the audits have found.
     let quotas = quotas(records);
@@ -50,6 +52,7 @@ pub(in crate::protocol) fn conclude(
     let found = Found { held, samples: &audits, present: &present, digested: &mut digested };
     let estimated = rounds.updater.conclude(height, found);
     let judgment = rules.defense.judge(height, &|round| rounds.clipped(held, round));
+    digested.extend(judgment.reweighing.iter().flat_map(codec::encode));
 
     // The reported losses may call for a rollback, or end the run.
     let Watched { mut stopping, guard, rollback, learning_rate_max } =
@@ -89,6 +92,7 @@ pub(in crate::protocol) fn conclude(
     };
     let mut decision = outcome.decision(manifest, estimated.update);
     decision.momentum = rules.estimator.momentum(manifest);
+    decision.reweighing = judgment.reweighing;
     decision.sequel.convicted = exclusions.iter().map(|(origin, _)| *origin).collect();
     Conclusion { outcome, update: digested, decision: Arc::new(decision), exclusions }
 }

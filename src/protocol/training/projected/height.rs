@@ -2,12 +2,13 @@
 
 use std::sync::Arc;
 
-use super::records::Records;
+use super::records::{Held, Records};
 use super::references::Heard;
 use super::report::ReportLayout;
 use crate::aggregation::Combining;
 use crate::base::id::Origin;
 use crate::protocol::decided::decision::{ByOrigin, Counting, Weighed};
+use crate::protocol::deciding::Deciding;
 use crate::protocol::run::Run;
 use crate::run::manifest::Manifest;
 use crate::spsa::update::RoundUpdate;
@@ -15,6 +16,7 @@ use crate::spsa::update::RoundUpdate;
 /// All that the conclusion from a height may depend on.
 pub(in crate::protocol) struct DecidedHeight<'a> {
     pub run: &'a Run,
+    pub deciding: &'a Deciding,
     pub manifest: &'a Manifest,
     pub records: Records<'a>,
     /// What each of its rounds adds to the model.
@@ -27,15 +29,23 @@ pub(in crate::protocol) struct DecidedHeight<'a> {
 
 impl<'a> DecidedHeight<'a> {
     pub(crate) fn new(
-        run: &'a Run,
+        Held { run, deciding, .. }: Held<'a>,
         records: Records<'a>,
         updates: &'a [(u64, Arc<RoundUpdate>)],
         layout: ReportLayout,
     ) -> DecidedHeight<'a> {
         let heard = Heard::of(records.settings, |origin| records.has_sent(origin));
         let manifest = &run.rules.manifest;
-        let height =
-            DecidedHeight { run, manifest, records, updates, heard, reports: Vec::new(), layout };
+        let height = DecidedHeight {
+            run,
+            deciding,
+            manifest,
+            records,
+            updates,
+            heard,
+            reports: Vec::new(),
+            layout,
+        };
         DecidedHeight {
             reports: records.reports(|origin| height.counts(origin)).collect(),
             ..height

@@ -17,25 +17,26 @@
 mod applied;
 mod attendance;
 mod conclusion;
-mod defense;
+pub(in crate::protocol) mod defense;
 pub(in crate::protocol) mod estimator;
 pub(in crate::protocol) mod height;
 mod own;
 pub(in crate::protocol) mod records;
 mod references;
-mod report;
+pub(in crate::protocol) mod report;
 mod rounds;
 mod rules;
 pub(in crate::protocol) mod strictness;
 mod verdicts;
 mod work;
 
+use crate::protocol::released;
 use crate::protocol::released::subspace::UnboundedSubspace;
 use crate::run::manifest::Manifest;
+use defense::distances::Distances;
 use defense::interface::Defense;
-use defense::monna::{Monna, UnauditedMonna};
+use defense::monna::Monna;
 use defense::named_rule::NamedRule;
-use defense::ratings::Ratings;
 use estimator::black_box::BlackBox;
 use estimator::interface::Estimator;
 use estimator::spsa::Spsa;
@@ -52,9 +53,9 @@ pub(in crate::protocol) fn rules_of(manifest: &Manifest) -> ProjectedRules {
         None => &UnboundedSubspace,
     };
     let defense: &dyn Defense = match (manifest.has_spsa_defense(), manifest.has_momenta()) {
-        (true, true) => &Monna,
-        (true, false) => &Ratings,
-        (false, true) => &UnauditedMonna,
+        (true, _) if manifest.probes_momenta() => &Monna,
+        (true, _) => released::spsa::defense(manifest),
+        (false, true) => &Distances,
         (false, false) => &NamedRule,
     };
     ProjectedRules { estimator, defense }

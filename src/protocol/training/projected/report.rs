@@ -4,7 +4,7 @@
 //! |---|---|
 //! | 1 | its proposal for the learning rate ([`crate::subspace::learning_rate`]) |
 //! | the estimator's | its [pace](crate::subspace::pace), or the [size of rounds](crate::spsa::size) |
-//! | the defense's | its [ballot](crate::spsa::rating) |
+//! | the defense's | its [opinions](crate::spsa::monna::opinion) |
 //! | 8 | its loss and its time, if the run watches these ([`crate::run::stopping`]) |
 //! | the rest | the seed of its audits, and the bytes that they found |
 

@@ -8,19 +8,23 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use super::applied::Applied;
+use super::defense::interface::Standing;
 use super::estimator::interface::{Record, Updater, Weighing};
-use super::records::{Held, HeldRound, weightless};
+use super::records::{Held, HeldRound, Records, weightless};
 use super::references::{self, Heard};
 use super::rules::ProjectedRules;
 use crate::aggregation::RoundRecords;
 use crate::base::id::Origin;
+use crate::learner::Change;
 use crate::protocol::agreed::height::HeightSettings;
+use crate::protocol::decided::decision::{Decision, Reweighing};
+use crate::protocol::decided::timeline::Coefficients;
 use crate::protocol::method::Test;
 use crate::protocol::output::Output;
 use crate::protocol::rules::Rules;
 use crate::run::manifest::Manifest;
 use crate::spsa::aggregation::{Candidates, choose};
-use crate::spsa::update::RoundUpdate;
+use crate::spsa::update::{PageChange, RoundUpdate};
 
 /// With more members, one of them changes a round so little that it is not worth reading all records again.
 const MANY_MEMBERS: usize = 256;
@@ -202,8 +206,7 @@ impl Rounds {
             alone = self.updater.compared(round);
             window.push(&alone);
         }
-        let standing =
-            self.rules.defense.standing(held, round.records, self.rules.report_layout(manifest));
+        let standing = self.standing(held, round.records);
         let mut excluded = weightless(deciding.state(), settings);
         // Among the remaining members, as many may lie as a roster of their number tolerates. Suspected members are not
         // among them. If a suspicion is wrong, there may be one Byzantine member more than that while it lasts.
@@ -237,6 +240,12 @@ impl Rounds {
         Some(self.updater.update(round, Weighing { compared, choice, faulty, is_decided }))
     }
 
+    fn standing(&self, held: Held<'_>, records: Records<'_>) -> Standing {
+        let layout =
+            self.rules.report_layout(&held.run.rules.manifest, records.settings.roster_len);
+        self.rules.defense.standing(held, records, layout)
+    }
+
     /// Each member's values in a round, in typical magnitudes and clipped as in an update.
     pub(crate) fn clipped(&self, held: Held<'_>, round: u64) -> Option<Vec<Record>> {
         self.updater.clipped(held.round(round)?, self.compared.get(&round))
@@ -251,15 +260,18 @@ impl Rounds {
     /// it has failed.
     pub(crate) fn left_out(&self, held: Held<'_>, round: u64) -> Option<Vec<(Origin, Test)>> {
         let weights = &self.applied.updates.get(&round)?.weights;
-        let HeldRound { run, records, within, .. } = held.round(round)?;
-        let defense = self.rules.defense;
-        let standing =
-            defense.standing(held, records, self.rules.report_layout(&run.rules.manifest));
-        let test = |origin: Origin| match standing.rejected_by {
-            _ if records.settings.projected().is_suspected(origin) => Test::Audits,
-            Some(test) if standing.rejected.contains(&origin) => test,
-            _ if standing.weights.get(origin.index()) == Some(&0.0) => Test::Bound,
-            _ => defense.test_within_rounds().0,
+        let HeldRound { records, within, .. } = held.round(round)?;
+        let standing = self.standing(held, records);
+        let test = |origin: Origin| {
+            if records.settings.projected().is_suspected(origin) {
+                Test::Audits
+            } else if standing.rejected.contains(&origin) {
+                Test::Judges
+            } else if standing.weights.get(origin.index()) == Some(&0.0) {
+                Test::Bound
+            } else {
+                self.rules.defense.test_within_rounds().0
+            }
         };
         let senders = records.parts(within).map(|(origin, _)| origin);
         let weightless = senders.filter(|origin| {
@@ -277,9 +289,36 @@ impl Rounds {
         if weights.next().is_some_and(|new| !new.is_empty() && Some(new) != weights.next()) {
             self.note_changed_from(rules.first_round(state.certified()));
         }
+        let changes =
+            state.last_decision().map(|last| self.reweigh(held, last)).unwrap_or_default();
+        if !changes.is_empty() {
+            out.push(Output::Apply(Change::all(changes)));
+        }
         self.applied.roll_back(rules, state, out);
         self.applied.return_to_best(rules, state, out);
         self.meet_model(held);
+    }
+
+    /// Gives earlier rounds the lower weights of a decision, and returns how that changes the model.
+    fn reweigh(&mut self, held: Held<'_>, decision: &Decision) -> Vec<PageChange> {
+        let Some(reweighing) = &decision.reweighing else { return Vec::new() };
+        let rounds = self.with_lower_weights(held, reweighing);
+        self.applied.reweigh(reweighing, rounds)
+    }
+
+    /// How a reweighing would change the model.
+    pub(crate) fn changes_by(&self, held: Held<'_>, reweighing: &Reweighing) -> Vec<PageChange> {
+        self.applied.changes_with(&self.with_lower_weights(held, reweighing))
+    }
+
+    fn with_lower_weights(
+        &self,
+        held: Held<'_>,
+        reweighing: &Reweighing,
+    ) -> Vec<(u64, Coefficients)> {
+        self.applied.with_lower_weights(reweighing, |round, update, weights| {
+            self.updater.reweighed(held.round(round)?, weights, update.faulty)
+        })
     }
 
     /// Goes on from the caller's checkpoint, once its height is reached.
@@ -302,6 +341,10 @@ impl Rounds {
             for round in first..self.closed() {
                 self.renew(held, round);
             }
+        }
+        for decision in &held.deciding.state().decisions {
+            // The snapshot's model already has these changes.
+            self.reweigh(held, decision);
         }
         self.go_on_growing(held, self.closed());
     }

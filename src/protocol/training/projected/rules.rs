@@ -6,6 +6,7 @@ use super::references;
 use super::report::ReportLayout;
 use crate::base::id::{Height, Origin};
 use crate::consensus::ledger::SegmentLimits;
+use crate::consensus::roster::ROSTER_LEN_MAX;
 use crate::protocol::agreed::height::{HeightOutcome, MethodSettings};
 use crate::protocol::agreed::projected::{ProjectedOutcome, ProjectedSettings};
 use crate::protocol::rules::{
@@ -30,8 +31,12 @@ pub(in crate::protocol) struct ProjectedRules {
 }
 
 impl ProjectedRules {
-    pub(crate) fn report_layout(&self, manifest: &Manifest) -> ReportLayout {
-        ReportLayout::new(manifest, self.estimator.report_len(manifest), self.defense.report_len())
+    pub(crate) fn report_layout(&self, manifest: &Manifest, roster_len: usize) -> ReportLayout {
+        ReportLayout::new(
+            manifest,
+            self.estimator.report_len(manifest),
+            self.defense.report_len(roster_len),
+        )
     }
 }
 
@@ -49,7 +54,8 @@ impl MethodRules for ProjectedRules {
             limits: SegmentLimits {
                 rounds: rounds as usize,
                 bytes_per_round: subspace.slots_per_round as usize,
-                report: self.report_layout(manifest).audits + audit::len_max(manifest),
+                report: self.report_layout(manifest, ROSTER_LEN_MAX).audits
+                    + audit::len_max(manifest),
             },
             height_bytes: rounds
                 * u64::from(subspace.slots_per_round)

@@ -7,24 +7,26 @@ use crate::base::id::Origin;
 use crate::base::time::Time;
 use crate::protocol::agreed::height::HeightSettings;
 use crate::protocol::agreed::projected::DefenseOutcome;
+use crate::protocol::decided::decision::Reweighing;
 use crate::protocol::deciding::Deciding;
 use crate::protocol::method::Test;
 use crate::protocol::run::Run;
 use crate::protocol::run_state::state::RunState;
-use crate::protocol::training::projected::applied::Applied;
 use crate::protocol::training::projected::estimator::interface::Record;
 use crate::protocol::training::projected::height::DecidedHeight;
 use crate::protocol::training::projected::records::{Held, Records};
 use crate::protocol::training::projected::report::ReportLayout;
 use crate::run::manifest::Manifest;
 use crate::sparse::finding::Finding;
-use crate::spsa::rating::job::{Objections, RatingJob};
+use crate::spsa::monna::job::JudgingJob;
+use crate::spsa::monna::opinion::Opinions;
+use crate::spsa::update::PageChange;
 
 /// The rules of a defense. They are the same at every node, and its state is in each height's
 /// [`DefenseOutcome`].
 pub(in crate::protocol) trait Defense: Debug + Send + Sync {
-    /// The number of its bytes in a member's report.
-    fn report_len(&self) -> usize {
+    /// The number of its bytes in a member's report, if the roster has this length.
+    fn report_len(&self, _roster_len: usize) -> usize {
         0
     }
 
@@ -60,9 +62,8 @@ pub(in crate::protocol) trait Defense: Debug + Send + Sync {
 /// What a defense has found before it looks at a round.
 #[derive(Default)]
 pub(in crate::protocol) struct Standing {
-    /// The members without weight, and the test that they have failed.
+    /// The members without weight.
     pub rejected: Vec<Origin>,
-    pub rejected_by: Option<Test>,
     /// The most weight of each origin. A missing one is 1.
     pub weights: Vec<f32>,
 }
@@ -76,17 +77,24 @@ pub(in crate::protocol) struct Judgment {
     /// Whether the loss that members report in it may only show the effect of a new verdict. A
     /// rollback would then only lose rounds.
     pub may_overshoot: bool,
+    /// Lower weights for records that have already counted.
+    pub reweighing: Option<Reweighing>,
 }
 
 /// What a node measures for its defense, besides its records.
 pub(in crate::protocol) trait Examiner: Send + Sync {
-    /// Its next job, if one is due.
-    fn next_job(&mut self, held: Held<'_>, applied: &Applied, now: Time) -> Option<RatingJob>;
+    /// Its next job, if one is due. `changes_by` says how a reweighing would change the model.
+    fn next_job(
+        &mut self,
+        held: Held<'_>,
+        changes_by: &dyn Fn(&Reweighing) -> Vec<PageChange>,
+        now: Time,
+    ) -> Option<JudgingJob>;
 
     /// Takes the results of that job.
-    fn note(&mut self, objections: Objections, took: Time, now: Time);
+    fn note(&mut self, opinions: Opinions, took: Time);
 
-    /// The defense's bytes of this node's report.
+    /// The defense's bytes of this node's report. Missing ones are abstentions.
     fn report(&self, run: &Run, deciding: &Deciding, settings: &HeightSettings) -> Vec<u8>;
 }
 

@@ -2,7 +2,8 @@
 //!
 //! Each has a file or a folder, and is named once, in [`rules_of`](super::rules_of).
 
+pub(in crate::protocol) mod distances;
 pub(in crate::protocol) mod interface;
 pub(in crate::protocol) mod monna;
 pub(in crate::protocol) mod named_rule;
-pub(in crate::protocol) mod ratings;
+pub(in crate::protocol) mod weighted;

@@ -204,6 +204,16 @@ pub(in crate::protocol) trait Updater: Send + Sync {
     /// What a round adds to the model, with the weights that the defense has given.
     fn update(&mut self, round: HeldRound<'_>, weighing: Weighing<'_>) -> RoundUpdate;
 
+    /// What a decided round adds with other weights, if the run's defense can change these.
+    fn reweighed(
+        &self,
+        _: HeldRound<'_>,
+        _weights: Vec<f64>,
+        _faulty: usize,
+    ) -> Option<Coefficients> {
+        None
+    }
+
     /// Each member's values in a round, in typical magnitudes and clipped as in an update.
     fn clipped(&self, round: HeldRound<'_>, compared: Option<&RoundRecords>)
     -> Option<Vec<Record>>;

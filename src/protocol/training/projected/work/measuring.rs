@@ -14,7 +14,8 @@ use crate::protocol::output::{Event, Output};
 use crate::protocol::run::Run;
 use crate::protocol::training::projected::estimator::pacer::Turn;
 use crate::protocol::training::projected::records::Held;
-use crate::spsa::rating::job::{Objections, RatingJob};
+use crate::spsa::monna::job::JudgingJob;
+use crate::spsa::monna::opinion::Opinions;
 use crate::subspace::job::Assignment;
 
 impl ProjectedTraining {
@@ -49,11 +50,11 @@ impl ProjectedTraining {
                 out.push(match &task {
                     Job::Measure(assignment) => Output::Measure(assignment.clone()),
                     Job::Repeat(assignment) => Output::Repeat(assignment.clone()),
-                    Job::Rate(rating) => Output::Rate(rating.clone()),
+                    Job::Judge(judging) => Output::Judge(judging.clone()),
                     Job::Distance => Output::Distance,
                     Job::Validate(changes) => Output::Validate(Change::all(changes.clone())),
                 });
-                let ends_wait = !matches!(task, Job::Rate(_));
+                let ends_wait = !matches!(task, Job::Judge(_));
                 self.worker.task = Some(task);
                 if ends_wait && self.worker.stalled.take().is_some() {
                     out.push(Output::Event(Event::Resumed));
@@ -112,9 +113,9 @@ impl ProjectedTraining {
                 if self.worker.rests {
                     return Err(None);
                 }
-                // A node that waits for a certificate has time for ratings.
-                if is_between_records && let Some(rating) = self.next_rating(run, deciding, now) {
-                    return Ok(Job::Rate(rating));
+                // A node that waits for a certificate has time to judge.
+                if is_between_records && let Some(judging) = self.next_judging(run, deciding, now) {
+                    return Ok(Job::Judge(judging));
                 }
                 let (certified, missing) =
                     (deciding.certified(), deciding.missing(self.rounds.closed()));
@@ -135,8 +136,8 @@ impl ProjectedTraining {
             if has_time && let Some(changes) = self.claim_validation(run, height) {
                 return Ok(Job::Validate(changes));
             }
-            if is_between_records && let Some(rating) = self.next_rating(run, deciding, now) {
-                return Ok(Job::Rate(rating));
+            if is_between_records && let Some(judging) = self.next_judging(run, deciding, now) {
+                return Ok(Job::Judge(judging));
             }
             if self.worker.due.is_some() {
                 return Err(None);
@@ -210,19 +211,23 @@ impl ProjectedTraining {
     }
 
     /// The defense's next job, if one is due.
-    fn next_rating(&mut self, run: &Run, deciding: &Deciding, now: Time) -> Option<RatingJob> {
+    fn next_judging(&mut self, run: &Run, deciding: &Deciding, now: Time) -> Option<JudgingJob> {
         let held = Held { run, deciding, own: &self.own };
-        self.examiner.as_mut()?.next_job(held, &self.rounds.applied, now)
+        self.examiner.as_mut()?.next_job(
+            held,
+            &|reweighing| self.rounds.changes_by(held, reweighing),
+            now,
+        )
     }
 
     /// Takes the results of that job.
-    pub(super) fn on_rated(&mut self, objections: Objections, now: Time) {
-        let task = self.worker.task.take_if(|task| matches!(task, Job::Rate(_)));
-        let (Some(Job::Rate(job)), Some(examiner)) = (task, &mut self.examiner) else { return };
+    pub(super) fn on_judged(&mut self, opinions: Opinions, now: Time) {
+        let task = self.worker.task.take_if(|task| matches!(task, Job::Judge(_)));
+        let (Some(Job::Judge(job)), Some(examiner)) = (task, &mut self.examiner) else { return };
         let took = now.since(self.worker.since);
-        examiner.note(objections, took, now);
-        self.stats.rating = self.stats.rating + took;
-        self.stats.forward += job.records.len() as u64 + 1;
+        examiner.note(opinions, took);
+        self.stats.judging = self.stats.judging + took;
+        self.stats.forward += job.losses() as u64;
     }
 
     /// Adds the bytes of measured projected gradients to this node's own records, or to its own audits. Returns whether

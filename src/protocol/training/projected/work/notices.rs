@@ -91,7 +91,7 @@ impl Method for ProjectedTraining {
             }
             Notice::Input(Input::Distance(distance)) => self.on_distance(run, deciding, distance),
             Notice::Input(Input::Validated(loss)) => self.on_validated(loss),
-            Notice::Input(Input::Rated(objections)) => self.on_rated(objections, now),
+            Notice::Input(Input::Judged(opinions)) => self.on_judged(opinions, now),
             Notice::Input(Input::UncachedRow(time)) => self.pacer.note_uncached_row(time),
             Notice::Input(Input::StopMeasuring) => self.worker.is_on = false,
             Notice::Input(_) => {}

@@ -97,6 +97,8 @@ impl ProjectedTraining {
         report.extend(self.pacer.report(settings, neighbors, has_records));
         if let Some(examiner) = &self.examiner {
             report.extend(examiner.report(run, deciding, settings));
+            report
+                .resize(self.rules.report_layout(manifest, settings.roster_len).loss, lb8::ABSTAIN);
         }
         if manifest.has_loss_reports() {
             let loss = own.survey.loss.unwrap_or(f32::NAN);

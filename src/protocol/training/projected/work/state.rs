@@ -14,7 +14,7 @@ use crate::protocol::training::projected::own::OwnHeights;
 use crate::protocol::training::projected::records::Held;
 use crate::protocol::training::projected::rounds::Rounds;
 use crate::protocol::training::projected::rules::ProjectedRules;
-use crate::spsa::rating::job::RatingJob;
+use crate::spsa::monna::job::JudgingJob;
 use crate::spsa::update::PageChange;
 use crate::subspace::job::Assignment;
 
@@ -84,7 +84,7 @@ impl ProjectedTraining {
 pub(super) enum Job {
     Measure(Assignment),
     Repeat(Assignment),
-    Rate(RatingJob),
+    Judge(JudgingJob),
     Distance,
     Validate(Vec<PageChange>),
 }

@@ -1,46 +1,47 @@
-//! [MoNNA](crate::spsa::monna): each member has a momentum, which must stay near its neighbors.
-//!
-//! A run can grow until the momenta no longer fit. With SPSA, ratings then take over.
+//! [MoNNA for SPSA](crate::spsa::monna). A member has the lower one of the weights that the bound
+//! and its judges leave it. Within rounds, [the cosines](Cosines) find plain lies.
 
-mod weighing;
+mod judge;
+mod scoring;
+mod taking_back;
 
+use super::interface::{Defense, Examiner, Judgment, Standing, reputation_after};
+use super::{distances, weighted};
 use crate::aggregation::{Cosines, Reputation};
 use crate::base::id::Origin;
 use crate::protocol::agreed::height::HeightSettings;
+use crate::protocol::agreed::projected::DefenseOutcome;
 use crate::protocol::method::Test;
 use crate::protocol::run::Run;
-use crate::protocol::training::projected::defense::interface::{
-    Defense, Examiner, Judgment, Standing, reputation_after,
-};
-use crate::protocol::training::projected::defense::named_rule::{self, NamedRule};
-use crate::protocol::training::projected::defense::ratings::{self, Ratings};
 use crate::protocol::training::projected::estimator::interface::Record;
 use crate::protocol::training::projected::height::DecidedHeight;
 use crate::protocol::training::projected::records::{Held, Records};
 use crate::protocol::training::projected::report::ReportLayout;
 use crate::run::manifest::Manifest;
 use crate::sparse::finding::Finding;
+use crate::spsa::monna::circle::SUBJECTS_MAX;
+use crate::spsa::monna::opinion::Opinion;
+use crate::spsa::monna::reach::VOTE_LEN;
+use judge::Judge;
 
-/// The defense of SPSA. Within rounds, it compares members by [their cosines](Cosines).
 #[derive(Debug)]
 pub(in crate::protocol) struct Monna;
 
 impl Defense for Monna {
-    fn report_len(&self) -> usize {
-        Ratings.report_len()
+    fn report_len(&self, roster_len: usize) -> usize {
+        VOTE_LEN + Opinion::LEN * roster_len.min(SUBJECTS_MAX)
     }
 
     fn examiner(&self, run: &Run) -> Option<Box<dyn Examiner>> {
-        Ratings.examiner(run)
+        Some(Box::new(Judge::new(run)))
     }
 
     fn reputation(&self, before: &Reputation) -> Vec<Option<f64>> {
         Cosines::means(before)
     }
 
-    fn standing(&self, held: Held<'_>, records: Records<'_>, layout: ReportLayout) -> Standing {
-        weighing::standing(&held.run.rules.manifest, records)
-            .unwrap_or_else(|| Ratings.standing(held, records, layout))
+    fn standing(&self, _: Held<'_>, records: Records<'_>, _: ReportLayout) -> Standing {
+        weighted::standing(records)
     }
 
     fn judge(
@@ -48,17 +49,29 @@ impl Defense for Monna {
         height: &DecidedHeight<'_>,
         clipped: &dyn Fn(u64) -> Option<Vec<Record>>,
     ) -> Judgment {
-        let reputation = reputation_after(height, Cosines::remember);
-        let by_ballots = || ratings::rejected(height.records, height.layout);
-        let Some(mut weighed) = weighing::weigh(height, clipped) else {
-            return ratings::judgment(height, reputation, by_ballots());
+        let mut outcome = DefenseOutcome {
+            reputation: reputation_after(height, Cosines::remember),
+            scores: scoring::scores(height),
+            ..DefenseOutcome::default()
         };
-        if height.manifest.subspace.overrides.parts.ratings {
-            weighed.rejected.extend(by_ballots());
-            weighed.rejected.sort();
-            weighed.rejected.dedup();
+        for (member, score) in (0..).map(Origin).zip(&outcome.scores) {
+            outcome.weights.push(score.weight);
+            if score.weight == 0.0 {
+                outcome.rejected.push(member);
+            }
         }
-        weighing::judgment(height, reputation, weighed)
+        if height.manifest.subspace.overrides.parts.bound
+            && let Some(bound) = distances::weigh(height, clipped)
+        {
+            for (weight, most) in outcome.weights.iter_mut().zip(bound.weights) {
+                *weight = weight.min(most);
+            }
+            outcome.rejected.extend(bound.rejected);
+            outcome.rejected.sort_unstable();
+            outcome.rejected.dedup();
+            outcome.momenta = Some(bound.momenta);
+        }
+        Judgment { reweighing: taking_back::decided(height), ..weighted::judgment(height, outcome) }
     }
 
     /// A member that is always ahead of the others measures at older models, and so agrees less
@@ -69,37 +82,6 @@ impl Defense for Monna {
     }
 
     fn test_within_rounds(&self) -> (Test, Finding) {
-        Ratings.test_within_rounds()
-    }
-}
-
-/// The defense of the subspace method where no audits would find a patient liar: momenta beside the
-/// manifest's rule.
-#[derive(Debug)]
-pub(in crate::protocol) struct UnauditedMonna;
-
-impl Defense for UnauditedMonna {
-    fn reputation(&self, before: &Reputation) -> Vec<Option<f64>> {
-        NamedRule.reputation(before)
-    }
-
-    fn standing(&self, held: Held<'_>, records: Records<'_>, _: ReportLayout) -> Standing {
-        weighing::standing(&held.run.rules.manifest, records).unwrap_or_default()
-    }
-
-    fn judge(
-        &self,
-        height: &DecidedHeight<'_>,
-        clipped: &dyn Fn(u64) -> Option<Vec<Record>>,
-    ) -> Judgment {
-        let reputation = named_rule::reputation(height);
-        match weighing::weigh(height, clipped) {
-            Some(weighed) => weighing::judgment(height, reputation, weighed),
-            None => ratings::judgment(height, reputation, Vec::new()),
-        }
-    }
-
-    fn test_within_rounds(&self) -> (Test, Finding) {
-        NamedRule.test_within_rounds()
+        (Test::Cosines, Finding::Opposed)
     }
 }

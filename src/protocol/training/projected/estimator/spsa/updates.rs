@@ -3,12 +3,13 @@
 use std::ops::Range;
 
 use super::drawing;
-use crate::aggregation::RoundRecords;
 use crate::aggregation::quorum::Duty;
+use crate::aggregation::{Choice, RoundRecords};
 use crate::base::id::{Origin, Round, Slot};
 use crate::protocol::agreed::height::HeightSettings;
 use crate::protocol::agreed::projected::EstimatorOutcome;
 use crate::protocol::decided::decision::{BlockRound, Update};
+use crate::protocol::decided::timeline::Coefficients;
 use crate::protocol::run::Run;
 use crate::protocol::training::projected::estimator::interface::{
     Concluded, Found, OCTAVES, Record, Updater, Weighing,
@@ -39,6 +40,12 @@ pub(in crate::protocol) fn values(held: HeldRound<'_>, counts: impl Fn(Origin) -
     let bytes: Vec<_> = records.unsuspected(within).filter(|(origin, _)| counts(*origin)).collect();
     let limit = SizeLimit::of(&run.rules.manifest, settings.roster_len);
     Values::new(limit, deal(run, settings, round), settings.projected().exponent, &bytes)
+}
+
+fn update(round: HeldRound<'_>, choice: Choice, faulty: usize, is_decided: bool) -> RoundUpdate {
+    let values = values(round, |origin| choice.weights[origin.index()] > 0.0);
+    let learning_rate = round.records.settings.learning_rate_in(round.round);
+    values.update(round.run.rules.manifest.rule(), choice, faulty, learning_rate, is_decided)
 }
 
 pub(in crate::protocol) struct SpsaUpdater;
@@ -80,9 +87,16 @@ impl Updater for SpsaUpdater {
 
     fn update(&mut self, round: HeldRound<'_>, weighing: Weighing<'_>) -> RoundUpdate {
         let Weighing { choice, faulty, is_decided, .. } = weighing;
-        let values = values(round, |origin| choice.weights[origin.index()] > 0.0);
-        let learning_rate = round.records.settings.learning_rate_in(round.round);
-        values.update(round.run.rules.manifest.rule(), choice, faulty, learning_rate, is_decided)
+        update(round, choice, faulty, is_decided)
+    }
+
+    fn reweighed(
+        &self,
+        round: HeldRound<'_>,
+        weights: Vec<f64>,
+        faulty: usize,
+    ) -> Option<Coefficients> {
+        Some(update(round, Choice { weights, trust: Vec::new() }, faulty, true).pages)
     }
 
     fn clipped(&self, round: HeldRound<'_>, _: Option<&RoundRecords>) -> Option<Vec<Record>> {

@@ -12,7 +12,7 @@
 use std::ops::RangeInclusive;
 
 use super::cut_at;
-use super::vector::{add, dot};
+use crate::spsa::monna::vector::{add, dot};
 
 /// The multiples of that spread at which a member begins to lose weight, and has none. Honest spreads differ by
 /// up to a tenth.

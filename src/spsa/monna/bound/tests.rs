@@ -32,7 +32,7 @@ fn random(rng: &mut KeyedRng) -> Vec<f32> {
 }
 
 /// The weighings of some heights. The gradient stays the same, and a minibatch's noise is twice as long.
-fn weighings(members: &[Member], heights: u64, parts: Parts) -> Vec<Weighing> {
+fn weighings(members: &[Member], heights: u64) -> Vec<Weighing> {
     let mut rng = KeyedRng::from_seed("rumormill test momenta", 1, 0);
     let gradient = random(&mut rng);
     let push = random(&mut rng);
@@ -51,7 +51,7 @@ fn weighings(members: &[Member], heights: u64, parts: Parts) -> Vec<Weighing> {
                 sent.add(round, origin, slots.into_iter().zip(values).collect());
             }
         }
-        all.push(all[height as usize].momenta.weigh(&sent, members.len(), 2, parts));
+        all.push(all[height as usize].momenta.weigh(&sent, members.len(), 2));
     }
     all.split_off(1)
 }
@@ -69,7 +69,7 @@ fn slow_members_and_small_sites_keep_their_weight() {
     let slow = Member { probes: PROBES / 10, ..HONEST };
     let small = Member { size: 0.125, ..HONEST };
     for members in [[HONEST; 7], [HONEST, HONEST, slow, slow, slow, small, small]] {
-        let all = weighings(&members, 20, Parts::default());
+        let all = weighings(&members, 20);
         assert!(all.iter().all(|weighing| weighing.rejected.is_empty()));
         let weights = Vec::from_iter((0..7).map(|member| mean_weight(&all, member)));
         assert!(weights.iter().all(|weight| *weight > 0.95), "{weights:?}");
@@ -82,11 +82,7 @@ fn the_bound_limits_a_push_whatever_its_strength_and_also_while_honest_members_a
         for push in [1.0, 2.0, 4.0] {
             // Records are scaled down to the usual length before they come here.
             let size = (5.0_f32 / (5.0 + push * push)).sqrt();
-            let all = weighings(
-                &with_liars(honest, Member { push, size, ..HONEST }),
-                20,
-                Parts::default(),
-            );
+            let all = weighings(&with_liars(honest, Member { push, size, ..HONEST }), 20);
             let passed = push * size * mean_weight(&all[10..], 6);
             assert!(passed < 0.6, "{push}: {passed}");
             assert!(mean_weight(&all, 0) > 0.95);
@@ -104,7 +100,7 @@ fn small_pushes_lose_weight_only_if_many_members_push_the_same_way() {
             vector[40 + member % ways] = if member < 27 { 0.0 } else { 0.5 };
             Momentum { vector, noise: 1.0 }
         };
-        bound::cuts(&Vec::from_iter((0..40).map(momentum)), 13)
+        spread::cuts(&Vec::from_iter((0..40).map(momentum)), 13)
     };
     assert_eq!(cuts(13), [0.0; 40]);
     let together = cuts(1);
@@ -112,56 +108,51 @@ fn small_pushes_lose_weight_only_if_many_members_push_the_same_way() {
 }
 
 #[test]
-fn each_panel_finds_members_that_oppose_the_others_and_names_only_them() {
-    let none = Parts { earlier_judges: false, later_judges: false, ..Parts::default() };
+fn the_judges_find_members_that_oppose_the_others_and_name_only_them() {
     let members = with_liars([HONEST; 5], Member { gradient: -0.3, ..HONEST });
-    let rejected = |parts| weighings(&members, 5, parts).pop().unwrap().rejected;
-    for parts in [Parts { earlier_judges: true, ..none }, Parts { later_judges: true, ..none }] {
-        assert_eq!(rejected(parts), [Origin(5), Origin(6)], "{parts:?}");
-    }
-    assert_eq!(rejected(none), []);
+    assert_eq!(weighings(&members, 5).pop().unwrap().rejected, [Origin(5), Origin(6)]);
 }
 
 #[test]
 fn a_pause_gives_a_liar_no_weight_back() {
     let members = with_liars([HONEST; 5], Member { gradient: -1.0, ..HONEST });
-    let momenta = weighings(&members, 4, Parts::default()).pop().unwrap().momenta;
+    let momenta = weighings(&members, 4).pop().unwrap().momenta;
     let mut sent = HeightRecords::new(BASIS, PARAMETERS, PROBES);
     for origin in (0..5).map(Origin) {
         sent.add(Round(0), origin, vec![(Slot(0), 1.0)]);
     }
     // The run may tolerate fewer liars while they are away.
     for faulty in 0..=2 {
-        assert_eq!(momenta.weigh(&sent, 7, faulty, Parts::default()).weights[5..], [0.0; 2]);
+        assert_eq!(momenta.weigh(&sent, 7, faulty).weights[5..], [0.0; 2]);
     }
 }
 
 #[test]
 fn small_gaps_add_up_and_weight_returns_only_well_within_the_allowed_gap() {
     let cuts = |before: f32, gap: f64| {
-        judges::cuts(&[before, 0.0, 0.0], &[gap, 0.0, 0.0], &[0.0; 3], 1)[0]
+        panels::cuts(&[before, 0.0, 0.0], &[gap, 0.0, 0.0], &[0.0; 3], 1)[0]
     };
     assert_eq!([cuts(0.0, 7.0), cuts(0.0, 11.5), cuts(0.5, 11.5)], [0.0, 0.5, 1.0]);
     assert_eq!([cuts(1.0, 7.0), cuts(1.0, 0.0), cuts(0.1, 0.0)], [1.0, 0.75, 0.0]);
-    assert_eq!(judges::cuts(&[0.0; 3], &[9.0, 0.0, 0.0], &[0.0, 20.0, 0.0], 1), [0.0, 1.0, 0.0]);
+    assert_eq!(panels::cuts(&[0.0; 3], &[9.0, 0.0, 0.0], &[0.0, 20.0, 0.0], 1), [0.0, 1.0, 0.0]);
 }
 
 #[test]
 fn a_new_member_inherits_nothing_of_its_place() {
     let members = with_liars([HONEST; 5], Member { gradient: -1.0, ..HONEST });
-    let mut momenta = Momenta::clone(&weighings(&members, 4, Parts::default())[3].momenta);
+    let mut momenta = Momenta::clone(&weighings(&members, 4)[3].momenta);
     momenta.forget(Origin(6));
     let mut sent = HeightRecords::new(BASIS, PARAMETERS, PROBES);
     for origin in (0..7).map(Origin) {
         sent.add(Round(0), origin, vec![(Slot(0), 1.0)]);
     }
-    assert_eq!(momenta.weigh(&sent, 7, 2, Parts::default()).rejected, [Origin(5)]);
+    assert_eq!(momenta.weigh(&sent, 7, 2).rejected, [Origin(5)]);
 }
 
 #[test]
 fn momenta_have_the_same_bits_on_every_machine() {
     let members = with_liars([HONEST; 5], Member { push: 1.0, ..HONEST });
-    let bytes = codec::encode(&weighings(&members, 3, Parts::default())[2].momenta);
+    let bytes = codec::encode(&weighings(&members, 3)[2].momenta);
     assert_eq!(&blake3::hash(&bytes).to_hex()[..16], "484cc09ac2c6b377");
 }
 
@@ -185,7 +176,7 @@ proptest! {
                 let values = values.into_iter().map(|(slot, value)| (Slot(slot), value.into()));
                 sent.add(Round(number), origin, values.collect());
             }
-            weighing = weighing.momenta.weigh(&sent, 7, 2, Parts::default());
+            weighing = weighing.momenta.weigh(&sent, 7, 2);
             prop_assert!(weighing.weights.iter().all(|weight| (0.0..=1.0).contains(weight)));
             prop_assert!(weighing.rejected.len() <= 2 && weighing.momenta.is_plausible(7, parameters as u64));
         }

@@ -1,0 +1,215 @@
+//! A learner's probes along the members' momenta ([`crate::spsa::monna`]).
+
+use std::sync::Arc;
+
+use super::draws::Stratum;
+use super::{Change, Learner, Replica, inverse};
+use crate::base::float::pow2_f64;
+use crate::base::id::Round;
+use crate::base::sample::KeyedRng;
+use crate::model::direction::PAGE_SLOTS;
+use crate::model::objective::{Minibatch, Objective};
+use crate::model::params::{Layout, coefficient};
+use crate::run::manifest::Manifest;
+use crate::spsa::monna::job::{JudgingJob, Subject};
+use crate::spsa::monna::momenta::{Deviation, Momenta, Space};
+use crate::spsa::monna::opinion::{self, Measured, Opinions};
+use crate::spsa::monna::reach::Vote;
+use crate::spsa::row_parts::Part;
+use crate::spsa::update::PageChange;
+
+/// A judge's probe is this many times as wide as an ordinary one, so that rounding does not hide the
+/// loss's curvature.
+const WIDENING: f64 = 8.0;
+
+/// What a member remembers as a judge. It is not stored: after a restart, it begins with the run's
+/// scores and the newest heights.
+pub(super) struct Judge {
+    momenta: Momenta,
+    opinions: Opinions,
+    /// The length of its probes, where each slot's direction has the length 1.
+    width: f64,
+}
+
+impl Judge {
+    pub(super) fn new(manifest: &Manifest, parameters: usize) -> Judge {
+        Judge {
+            momenta: Momenta::new(manifest.basis(), parameters),
+            opinions: Opinions::default(),
+            width: WIDENING * manifest.probe_width().epsilon(),
+        }
+    }
+}
+
+/// The loss of some rows.
+struct Loss {
+    objective: Arc<dyn Objective>,
+    strata: Vec<Stratum>,
+}
+
+/// A change of the model, in exact integers.
+enum Step {
+    /// For each parameter.
+    Words(Vec<i32>),
+    /// For each slot of some pages.
+    Pages(Vec<(Round, u32, Vec<i64>)>),
+}
+
+impl Step {
+    fn new(space: &Space, vector: &[f32], factor: f64, layout: &Layout) -> Step {
+        match space {
+            Space::Parameters => {
+                let mut words = vec![0; vector.len()];
+                for tensor in layout.tensors() {
+                    let factor = (factor * pow2_f64(-tensor.unit_log2())) as f32;
+                    let range = tensor.offset..tensor.offset + tensor.len;
+                    for (word, number) in words[range.clone()].iter_mut().zip(&vector[range]) {
+                        *word = (factor * number) as i32;
+                    }
+                }
+                Step::Words(words)
+            }
+            Space::Slots(rounds) => {
+                let scaled = |value: &f32| coefficient(factor * f64::from(*value));
+                let mut pages = Vec::new();
+                for (round, range) in rounds {
+                    for (number, page) in (0..).zip(vector[range.clone()].chunks(PAGE_SLOTS)) {
+                        pages.push((*round, number, page.iter().map(scaled).collect()));
+                    }
+                }
+                Step::Pages(pages)
+            }
+        }
+    }
+}
+
+impl Learner {
+    /// Probes the momenta of a job's subjects, and returns what this member then thinks of them. The
+    /// model is the same afterwards, since additions are exact.
+    pub fn judge(&mut self, job: &JudgingJob) -> Opinions {
+        let Some(mut judge) = self.judge.take() else { return Opinions::default() };
+        judge.momenta.add(&job.subjects, &job.heights);
+        judge.opinions.of.retain(|member, _| job.subjects.iter().any(|it| it.member == *member));
+        let mut vote = Vote::Nothing;
+        if let Some(loss) = self.judged_rows(job) {
+            let middle = self.loss(&loss);
+            if middle.is_finite() {
+                let probed = self.probe_momenta(job, &judge, &loss, middle);
+                opinion::remember(&mut judge.opinions, &probed);
+                vote = self.vote(&job.taken_back, &loss, middle);
+            }
+        }
+        let opinions = Opinions { vote, ..judge.opinions.clone() };
+        self.judge = Some(judge);
+        opinions
+    }
+
+    /// The vote that harms most, as a lying judge would cast it.
+    pub(crate) fn worst_vote(&mut self, job: &JudgingJob) -> Vote {
+        let Some(loss) = self.judged_rows(job) else { return Vote::Nothing };
+        let middle = self.loss(&loss);
+        let is_worse = self.loss_after(job.taken_back.clone(), &loss) > middle;
+        if is_worse { Vote::All } else { Vote::Nothing }
+    }
+
+    fn vote(&mut self, changes: &[PageChange], loss: &Loss, middle: f64) -> Vote {
+        if changes.is_empty() {
+            return Vote::Nothing;
+        }
+        let half = self.loss_after(changes.iter().map(PageChange::halved).collect(), loss);
+        Vote::by_losses([middle, half, self.loss_after(changes.to_vec(), loss)])
+    }
+
+    fn loss_after(&mut self, changes: Vec<PageChange>, loss: &Loss) -> f64 {
+        let changes = Change::all(changes);
+        self.apply(&changes);
+        let after = self.loss(loss);
+        self.apply(&inverse(&changes));
+        after
+    }
+
+    /// Probes the subjects that have new records. `middle` is the loss at the model.
+    fn probe_momenta(
+        &mut self,
+        job: &JudgingJob,
+        judge: &Judge,
+        loss: &Loss,
+        middle: f64,
+    ) -> Vec<(Subject, Measured)> {
+        let has_sent = |subject: &&Subject| {
+            job.heights.iter().flatten().any(|sent| sent.member == subject.member)
+        };
+        let senders: Vec<Subject> = job.subjects.iter().filter(has_sent).copied().collect();
+        let space = judge.momenta.space();
+        let mut probed = Vec::new();
+        for Deviation { subject, vector, square, noise } in
+            judge.momenta.deviations(&space, &senders)
+        {
+            // All probes are equally wide, so that none leaves the region where the loss is quadratic.
+            let step = Step::new(&space, &vector, judge.width / square.sqrt(), self.state.layout());
+            let [up, down] = self.losses_around(&step, loss);
+            let mut measured = Measured { slope: f64::MIN, curvature: f64::MAX };
+            if (up + down).is_finite() {
+                measured.slope = (up - down) * (square / noise).sqrt();
+                measured.curvature = (up + down - 2.0 * middle).abs() * square / noise;
+            }
+            probed.push((subject, measured));
+        }
+        probed
+    }
+
+    /// The loss after a step, and after its opposite.
+    fn losses_around(&mut self, step: &Step, loss: &Loss) -> [f64; 2] {
+        self.shift(step, 0, 1);
+        let up = self.loss(loss);
+        self.shift(step, 1, -1);
+        let down = self.loss(loss);
+        self.shift(step, -1, 0);
+        [up, down]
+    }
+
+    /// Takes the model `from` one multiple of a step `to` another.
+    fn shift(&mut self, step: &Step, from: i32, to: i32) {
+        match step {
+            Step::Words(words) => {
+                for (value, word) in self.state.values_mut().iter_mut().zip(words) {
+                    *value = value.wrapping_add(word.wrapping_mul(to - from));
+                }
+            }
+            Step::Pages(pages) => {
+                let change = |(round, page, slots): &(Round, u32, Vec<i64>)| {
+                    let times = |by: i32| slots.iter().map(|it| it * i64::from(by)).collect();
+                    PageChange { round: *round, page: *page, from: times(from), to: times(to) }
+                };
+                self.apply(&Change::all(pages.iter().map(change).collect()));
+            }
+        }
+    }
+
+    fn loss(&mut self, Loss { objective, strata }: &Loss) -> f64 {
+        let Learner { state, scratch, .. } = self;
+        let of_stratum =
+            |it: &Stratum| it.weight * objective.losses(state, &[None], &it.rows, scratch)[0];
+        strata.iter().map(of_stratum).sum()
+    }
+
+    /// The new rows of a job, which are drawn as those of a record are.
+    fn judged_rows(&mut self, job: &JudgingJob) -> Option<Loss> {
+        let mut rng = KeyedRng::from_seed("rumormill v26 judged rows", job.secret, 0);
+        let holders = job.row_holders.as_deref();
+        let part = holders.map(|holders| Part::new(&job.judge, holders, self.population));
+        if let Some(draws) = self.balanced_draws(None, None) {
+            let strata = draws.minibatch(rng, job.rows as usize, part.as_ref());
+            return Some(Loss { objective: Arc::clone(&draws.objective), strata });
+        }
+        let rows = self.rows.as_deref().map(Vec::as_slice);
+        let rows = self.draw_rows(&mut rng, job.rows as usize, rows, part.as_ref());
+        let minibatch = self.objective.minibatch(&self.state, &rows, job.secret, &mut self.scratch);
+        let rows = minibatch.or(&*self.objective, &rows)?.1.into_owned();
+        let objective = match minibatch {
+            Minibatch::Made(objective) => objective,
+            _ => Arc::clone(&self.objective),
+        };
+        Some(Loss { objective, strata: vec![Stratum { rows, weight: 1.0 }] })
+    }
+}

@@ -1,0 +1,114 @@
+//! What all nodes conclude from the judges' reports of a height.
+
+use crate::aggregation::quorum::Duty;
+use crate::base::id::Origin;
+use crate::protocol::agreed::height::HeightSettings;
+use crate::protocol::deciding::Deciding;
+use crate::protocol::training::projected::height::DecidedHeight;
+use crate::protocol::training::projected::records::{Records, weightless};
+use crate::protocol::training::projected::references::Heard;
+use crate::run::manifest::Manifest;
+use crate::spsa::monna::circle::Circle;
+use crate::spsa::monna::opinion::Opinion;
+use crate::spsa::monna::reach::VOTE_LEN;
+use crate::spsa::monna::score::{self, Score};
+
+/// The members that the reports of a height are about: those that were to send in the one before.
+pub(super) fn circle_of(deciding: &Deciding, height: u64) -> Option<Circle> {
+    Some(Circle::new(deciding.settings(height.checked_sub(1)?)?.working()))
+}
+
+/// A member's probes in a height, divided by the model's parameters.
+fn probes_per_parameter(manifest: &Manifest, settings: &HeightSettings) -> f32 {
+    let probes = settings.projected().assignment_len * settings.limits.rounds;
+    probes as f32 / manifest.subspace.parameters.max(1) as f32
+}
+
+/// Whether judges probe in a height. With more probes than parameters, the records themselves show
+/// the bound and its panels all that a judge could find, and lying judges could only add harm.
+pub(super) fn has_judges(manifest: &Manifest, settings: &HeightSettings) -> bool {
+    let has_bound = manifest.momentum_len(settings.roster_len).is_some();
+    manifest.faulty_of(settings.roster_len) > 0
+        && (!has_bound || probes_per_parameter(manifest, settings) < 1.0)
+}
+
+/// The score of each origin before a height.
+fn scores_before(Records { state, settings, .. }: Records<'_>) -> Vec<Score> {
+    let mut scores =
+        state.last().map(|last| last.projected().defense.scores.clone()).unwrap_or_default();
+    scores.resize(settings.roster_len, Score::default());
+    scores
+}
+
+/// Those after it. A member that has sent nothing in it keeps its score, so a pause gains it nothing.
+pub(super) fn scores(height: &DecidedHeight<'_>) -> Vec<Score> {
+    let DecidedHeight { manifest, records, .. } = *height;
+    let settings = records.settings;
+    if !has_judges(manifest, settings) || manifest.subspace.overrides.trusts_all {
+        return vec![Score::default(); settings.roster_len];
+    }
+    let mut scores = scores_before(records);
+    let senders = senders(records);
+    // A liar can go off duty, and still send.
+    let on_duty = settings.projected().duty.as_ref().map_or(0, Duty::faulty);
+    let tolerated = on_duty.max(manifest.faulty_of(senders.len()));
+    if tolerated == 0 {
+        // A run that tolerates no liar has nobody to judge them.
+        for member in &senders {
+            scores[member.index()] = Score::default();
+        }
+        return scores;
+    }
+    // Members that are away cannot outvote anybody.
+    let faulty = tolerated.min(senders.len().saturating_sub(1) / 2);
+    if faulty == 0 || !matches!(height.heard, Heard::All) {
+        return scores;
+    }
+    let opinions = opinions(height, &senders, &scores);
+    let mut judged: Vec<Score> = senders
+        .iter()
+        .map(|member| scores[member.index()].after(&opinions[member.index()]))
+        .collect();
+    score::weigh(
+        &mut judged,
+        faulty,
+        probes_per_parameter(manifest, settings),
+        manifest.subspace.overrides.parts,
+    );
+    for (member, score) in senders.iter().zip(judged) {
+        scores[member.index()] = score;
+    }
+    scores
+}
+
+/// The members that have measured in a height, and that no audit has taken out.
+pub(super) fn senders(records: Records<'_>) -> Vec<Origin> {
+    let Records { state, settings, .. } = records;
+    let weightless = weightless(state, settings);
+    let has_measured = |origin: &Origin| {
+        settings.projected().is_sender(*origin)
+            && weightless.binary_search(origin).is_err()
+            && (0..settings.limits.rounds).any(|within| records.has_values(within, *origin))
+    };
+    (0..settings.roster_len as u16).map(Origin).filter(has_measured).collect()
+}
+
+/// The opinions of each origin. A judge without weight has no say, so liars that were found cannot
+/// help each other back in. A missing opinion counts for the last score, so a late report changes
+/// nothing.
+fn opinions(height: &DecidedHeight<'_>, senders: &[Origin], before: &[Score]) -> Vec<Vec<Opinion>> {
+    let DecidedHeight { deciding, records, layout, .. } = *height;
+    let mut opinions = vec![Vec::new(); records.settings.roster_len];
+    let Some(circle) = circle_of(deciding, records.settings.height) else { return opinions };
+    for judge in senders.iter().filter(|judge| before[judge.index()].weight > 0.0) {
+        let report = records
+            .report(*judge)
+            .and_then(|report| report.get(layout.defense + VOTE_LEN..layout.loss));
+        let (reported, _) = report.unwrap_or_default().as_chunks();
+        for (place, subject) in circle.subjects(*judge).enumerate() {
+            let opinion = reported.get(place).and_then(|bytes| Opinion::from_bytes(*bytes));
+            opinions[subject.index()].push(opinion.unwrap_or(before[subject.index()].opinion));
+        }
+    }
+    opinions
+}

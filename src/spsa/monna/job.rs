@@ -1,0 +1,147 @@
+//! What a judge probes after a height, and when it has time for that.
+
+use std::ops::Range;
+use std::sync::Arc;
+
+use super::opinion::Opinion;
+use crate::base::id::{NodeId, Round, Slot};
+use crate::base::time::Time;
+use crate::spsa::update::PageChange;
+
+/// The most of its time that a member spends as a judge.
+const TIME_SHARE: f64 = 1.0 / 8.0;
+
+/// A job has the records of at most this number of heights.
+pub(super) const HEIGHTS_MAX: usize = 3;
+
+/// The fewest rows of a job, unless a probe has fewer. A loss may need a pair, as batch
+/// normalization does.
+const ROWS_MIN: u32 = 2;
+
+/// Probes along the momenta of a judge's subjects.
+#[derive(Clone, Debug, PartialEq)]
+pub struct JudgingJob {
+    /// The member that makes them.
+    pub judge: NodeId,
+    /// The members that it judges.
+    pub subjects: Vec<Subject>,
+    /// Their records in the heights that were certified since the last job, from the oldest on.
+    pub heights: Vec<Vec<MemberHeight>>,
+    /// The changes that it [votes](super::reach) on. Empty if there is nothing to take back.
+    pub taken_back: Vec<PageChange>,
+    /// The number of rows of each loss.
+    pub rows: u32,
+    /// The members among which the rows are dealt, if the judge draws only from
+    /// [its part](crate::spsa::row_parts).
+    pub row_holders: Option<Arc<[NodeId]>>,
+    /// Chooses the rows. It never leaves the node.
+    pub secret: u64,
+}
+
+impl JudgingJob {
+    /// The number of its forward passes: one at the model, and two for each subject and for its vote.
+    pub fn losses(&self) -> usize {
+        1 + 2 * (self.subjects.len() + usize::from(!self.taken_back.is_empty()))
+    }
+}
+
+/// A member that is judged, and what the run has agreed about it.
+#[derive(Clone, Copy, Debug, PartialEq)]
+pub struct Subject {
+    /// The member.
+    pub member: NodeId,
+    /// Its weight, also in the mean of the momenta.
+    pub weight: f32,
+    /// A judge that has no opinion of it begins with this one.
+    pub score: Opinion,
+}
+
+/// All records of a member in a height.
+#[derive(Clone, Debug, PartialEq)]
+pub struct MemberHeight {
+    /// The member.
+    pub member: NodeId,
+    /// Its clipped values in each round.
+    pub rounds: Vec<(Round, Vec<(Slot, f32)>)>,
+}
+
+/// When a judge has time for its next job, and for how many rows.
+///
+/// A job can use the judge's share of the time since the last one. Nothing else tells how long a loss
+/// takes, since ordinary probes may share most of their work.
+#[derive(Debug, Default)]
+pub(crate) struct Schedule {
+    /// The number of heights that were certified at the last job.
+    certified: u64,
+    /// When the last job began, and its rows.
+    began: Time,
+    rows: u32,
+    /// The time that it took.
+    took: Time,
+}
+
+/// The size of a job.
+#[derive(Debug, PartialEq, Eq)]
+pub(crate) struct Due {
+    pub heights: Range<u64>,
+    pub rows: u32,
+}
+
+impl Schedule {
+    /// The next job after this number of `certified` heights, if there is time for one.
+    pub(crate) fn next(&mut self, certified: u64, rows_max: u32, now: Time) -> Option<Due> {
+        let row_s = self.took.as_secs_f64() / f64::from(self.rows.max(1));
+        let spare_s = TIME_SHARE * now.since(self.began).as_secs_f64();
+        let least = ROWS_MIN.min(rows_max);
+        if certified <= self.certified || spare_s < f64::from(least) * row_s {
+            return None;
+        }
+        let first = self.certified.max(certified.saturating_sub(HEIGHTS_MAX as u64));
+        // The first job only times its rows.
+        let fitting = if self.rows == 0 { least } else { (spare_s / row_s) as u32 };
+        let rows = fitting.clamp(least, rows_max);
+        *self = Schedule { certified, began: now, rows, took: Time::ZERO };
+        Some(Due { heights: first..certified, rows })
+    }
+
+    /// Notes the time that the last job has taken.
+    pub(crate) fn note_job(&mut self, took: Time) {
+        self.took = took;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_job_has_the_newest_heights_that_no_job_has_had() {
+        let mut schedule = Schedule::default();
+        let jobs =
+            [0, 1, 1, 3, 9].map(|certified| Some(schedule.next(certified, 8, Time::ZERO)?.heights));
+        assert_eq!(jobs, [None, Some(0..1), None, Some(1..3), Some(6..9)]);
+    }
+
+    /// The number of jobs in 100 heights of a second, and their milliseconds.
+    fn jobs(fixed_ms: u64, row_ms: u64) -> (usize, u64) {
+        let mut schedule = Schedule::default();
+        let mut jobs = Vec::new();
+        for height in 1..=100 {
+            if let Some(due) = schedule.next(height, 64, Time::from_millis(1000 * height)) {
+                let took_ms = fixed_ms + row_ms * u64::from(due.rows);
+                schedule.note_job(Time::from_millis(took_ms));
+                jobs.push(took_ms);
+            }
+        }
+        (jobs.len(), jobs.iter().sum())
+    }
+
+    #[test]
+    fn jobs_get_fewer_rows_and_then_become_rarer_so_that_they_keep_to_their_share() {
+        assert_eq!(jobs(0, 1), (100, 2 + 99 * 64));
+        assert_eq!(jobs(0, 10), (100, 20 + 99 * 120));
+        let (count, took_ms) = jobs(50, 10);
+        assert!(count == 100 && (10_000..=12_500).contains(&took_ms), "{took_ms}");
+        assert_eq!(jobs(470, 10), (25, 12_250));
+    }
+}

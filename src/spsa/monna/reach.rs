@@ -1,0 +1,101 @@
+//! Taking back what a member has added before its weight fell.
+//!
+//! A liar is found some heights after it has begun, and few probes cannot learn back what was lost.
+//! So its last records can get its new weight, too. But the others may already have answered its push,
+//! and the model would then overshoot without it. So judges measure the loss without those records,
+//! and vote.
+
+use crate::run::manifest::Manifest;
+
+/// The most heights whose records are weighed again.
+pub(crate) const HEIGHTS_MAX: u64 = 12;
+
+/// The others have answered a push after this number of probes for each parameter. The records that
+/// a snapshot needs for this rule are then no larger than its model.
+const PROBES_PER_PARAMETER: f64 = 4.0;
+
+/// The number of heights that a lower weight reaches back, if all members together make this number
+/// of `probes` in a round.
+pub(crate) fn heights(manifest: &Manifest, probes: u64) -> u64 {
+    let per_height = probes.max(1) * u64::from(manifest.rounds_per_height);
+    let answered = PROBES_PER_PARAMETER * manifest.subspace.parameters as f64;
+    ((answered / per_height as f64) as u64).min(HEIGHTS_MAX)
+}
+
+/// The most that a run reaches back. Fewer than four members judge nobody.
+pub(crate) fn heights_max(manifest: &Manifest) -> u64 {
+    let Some(spsa) = manifest.spsa else { return 0 };
+    if !manifest.probes_momenta() {
+        return 0;
+    }
+    let members = manifest.senders_of(manifest.founders.count().max(4));
+    heights(manifest, members as u64 * u64::from(spsa.probes))
+}
+
+/// The number of a vote's bytes in a report.
+pub(crate) const VOTE_LEN: usize = 1;
+
+/// How much of a proposal a judge would take back.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Vote {
+    /// Nothing. A judge that has not measured says this, too.
+    #[default]
+    Nothing = 0,
+    /// Half of it.
+    Half = 1,
+    /// All of it.
+    All = 2,
+}
+
+impl Vote {
+    const EACH: [Vote; 3] = [Vote::Nothing, Vote::Half, Vote::All];
+
+    pub(crate) fn from_byte(byte: u8) -> Vote {
+        Vote::EACH.get(usize::from(byte)).copied().unwrap_or_default()
+    }
+
+    /// The vote with the lowest of these `losses`, which are in the order of the votes.
+    pub(crate) fn by_losses(losses: [f64; 3]) -> Vote {
+        let is_lower = |vote: Vote, than: Vote| losses[vote as usize] < losses[than as usize];
+        Vote::EACH
+            .into_iter()
+            .fold(Vote::Nothing, |best, vote| if is_lower(vote, best) { vote } else { best })
+    }
+
+    /// The most that more than half of these `votes` would take back.
+    pub(crate) fn of_most(mut votes: Vec<Vote>) -> Vote {
+        votes.sort_unstable();
+        votes.get(votes.len().saturating_sub(1) / 2).copied().unwrap_or_default()
+    }
+
+    pub(crate) fn share(self) -> f64 {
+        f64::from(self as u8) / 2.0
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_judge_takes_back_only_what_lowers_its_loss() {
+        for (losses, vote) in [
+            ([1.0, 0.9, 0.8], Vote::All),
+            ([1.0, 0.9, 1.2], Vote::Half),
+            ([1.0, 1.0, 1.0], Vote::Nothing),
+            ([1.0, f64::NAN, f64::INFINITY], Vote::Nothing),
+        ] {
+            assert_eq!(Vote::by_losses(losses), vote, "{losses:?}");
+        }
+    }
+
+    #[test]
+    fn half_of_the_votes_take_nothing_back() {
+        let of_most =
+            |bytes: &[u8]| Vote::of_most(bytes.iter().copied().map(Vote::from_byte).collect());
+        assert_eq!(of_most(&[]), Vote::Nothing);
+        assert_eq!(of_most(&[2, 2, 0, 200]), Vote::Nothing);
+        assert_eq!(of_most(&[2, 2, 1, 0]), Vote::Half);
+        assert_eq!(of_most(&[2, 0, 2]), Vote::All);
+    }
+}
