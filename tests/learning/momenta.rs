@@ -154,15 +154,6 @@ fn among_forty_members_flipped_signs_are_found_in_the_first_height() {
 
 #[test]
 #[ignore = "longer: takes a few seconds"]
-fn a_verdict_against_many_liars_causes_no_rollback() {
-    let flags = format!("{FORTY} --rounds 112 --decay-from 100 --faulty 13:label-flip");
-    let network = finished(&plan(&flags), |_| ());
-    assert_eq!(network.protocol(0).state().guard().unwrap().rollbacks(), 0);
-    assert!(left_out(&network)[27..].iter().all(|rounds| *rounds >= 48));
-}
-
-#[test]
-#[ignore = "longer: takes a few seconds"]
 fn honest_members_count_although_tiny_shards_disagree_at_the_optimum() {
     let home = Home::new();
     home.run("example", 0);

@@ -20,6 +20,7 @@ pub use check::ManifestError;
 pub(crate) use check::require;
 pub use graph::{Graph, NODE_NAME_LEN_MAX, RATE_MIN, Rates, Vacancies};
 pub use momenta::Parts;
+pub(crate) use momenta::REWEIGHED_MAX;
 pub use spsa::{Costly, SEATS, Spsa, Width};
 pub use subspace::{
     HEIGHT_LEN_MAX, LOCAL_STEPS_MAX, LocalSteps, Overrides, PROBES, SEGMENT_LEN_MAX, SLOTS_MAX,
@@ -339,7 +340,7 @@ impl Manifest {
     /// Number of heights that this run may take back, by its guard, its validation rows and its defense.
     pub fn revocable(&self) -> u64 {
         let Reach { rollback, end } = self.reach();
-        let reweighed = crate::spsa::monna::reach::heights_max(self);
+        let reweighed = self.reweighed_heights(0);
         rollback * u64::from(self.guard) + end * u64::from(self.validation_rows > 0) + reweighed
     }
 

@@ -11,6 +11,13 @@ const MEMBERS_MAX: usize = 64;
 /// The most members times parameters. Their momenta then take 8 MiB, also in a checkpoint.
 const NUMBERS_MAX: u64 = 1 << 22;
 
+/// The most heights whose records judges can [take back](crate::spsa::monna::reach).
+pub(crate) const REWEIGHED_MAX: u64 = 12;
+
+/// The others have answered a push after this number of probes for each parameter. The records that
+/// a snapshot needs for taking back are then no larger than its model.
+const PROBES_PER_PARAMETER: u64 = 4;
+
 /// Whether a run can keep the momenta of this number of members.
 fn momenta_fit(members: usize, parameters: u64) -> bool {
     members <= MEMBERS_MAX && (1..=NUMBERS_MAX / members.max(1) as u64).contains(&parameters)
@@ -42,6 +49,20 @@ impl Manifest {
     /// Whether members [probe each other's momenta](crate::spsa::monna).
     pub fn probes_momenta(&self) -> bool {
         self.has_spsa_defense() && self.ruleset().probed_momenta
+    }
+
+    /// The number of heights whose records judges can take back, if all members together make this
+    /// number of `probes` in a round. It is never more than with the founders' first records.
+    pub fn reweighed_heights(&self, probes: u64) -> u64 {
+        let Some(spsa) = self.spsa else { return 0 };
+        if !self.probes_momenta() {
+            return 0;
+        }
+        // Fewer than four members judge nobody.
+        let founders = self.senders_of(self.founders.count().max(4)) as u64;
+        let probes = probes.max(founders * u64::from(spsa.probes));
+        let answered = PROBES_PER_PARAMETER.saturating_mul(self.subspace.parameters);
+        (answered / (probes * u64::from(self.rounds_per_height)).max(1)).min(REWEIGHED_MAX)
     }
 
     /// Whether the run's state begins with [momenta](crate::spsa::monna::bound).

@@ -3,34 +3,8 @@
 //! A liar is found some heights after it has begun, and few probes cannot learn back what was lost.
 //! So its last records can get its new weight, too. But the others may already have answered its push,
 //! and the model would then overshoot without it. So judges measure the loss without those records,
-//! and vote.
-
-use crate::run::manifest::Manifest;
-
-/// The most heights whose records are weighed again.
-pub(crate) const HEIGHTS_MAX: u64 = 12;
-
-/// The others have answered a push after this number of probes for each parameter. The records that
-/// a snapshot needs for this rule are then no larger than its model.
-const PROBES_PER_PARAMETER: f64 = 4.0;
-
-/// The number of heights that a lower weight reaches back, if all members together make this number
-/// of `probes` in a round.
-pub(crate) fn heights(manifest: &Manifest, probes: u64) -> u64 {
-    let per_height = probes.max(1) * u64::from(manifest.rounds_per_height);
-    let answered = PROBES_PER_PARAMETER * manifest.subspace.parameters as f64;
-    ((answered / per_height as f64) as u64).min(HEIGHTS_MAX)
-}
-
-/// The most that a run reaches back. Fewer than four members judge nobody.
-pub(crate) fn heights_max(manifest: &Manifest) -> u64 {
-    let Some(spsa) = manifest.spsa else { return 0 };
-    if !manifest.probes_momenta() {
-        return 0;
-    }
-    let members = manifest.senders_of(manifest.founders.count().max(4));
-    heights(manifest, members as u64 * u64::from(spsa.probes))
-}
+//! and vote. [`Manifest::reweighed_heights`](crate::run::manifest::Manifest::reweighed_heights) says
+//! how far that reaches back.
 
 /// The number of a vote's bytes in a report.
 pub(crate) const VOTE_LEN: usize = 1;

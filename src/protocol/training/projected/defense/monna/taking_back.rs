@@ -9,9 +9,10 @@ use crate::protocol::rules::Rules;
 use crate::protocol::run_state::state::RunState;
 use crate::protocol::training::projected::height::DecidedHeight;
 use crate::protocol::training::projected::references::Heard;
-use crate::spsa::monna::reach::{self, Vote};
+use crate::run::manifest::REWEIGHED_MAX;
+use crate::spsa::monna::reach::Vote;
 
-const _: () = assert!(reach::HEIGHTS_MAX < KEPT_HEIGHTS, "records are weighed again from ledgers");
+const _: () = assert!(REWEIGHED_MAX < KEPT_HEIGHTS, "records are weighed again from ledgers");
 
 /// What the judges of the lowest open height vote on: that the members' weights in it also apply to
 /// the heights before. `None` if all have their whole weight.
@@ -22,7 +23,7 @@ pub(super) fn proposal(
 ) -> Option<Reweighing> {
     let manifest = &rules.manifest;
     let probes = (settings.working().len() * settings.projected().assignment_len) as u64;
-    let reach = reach::heights(manifest, probes).min(reach::heights_max(manifest));
+    let reach = manifest.reweighed_heights(probes);
     let weights = &state.last()?.projected().defense.weights;
     let limits: Vec<f64> = weights.iter().map(|weight| f64::from(*weight)).collect();
     let is_asked = reach > 0
