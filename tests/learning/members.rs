@@ -66,11 +66,11 @@ fn the_rounds_of_a_distant_member_count() {
 #[test]
 fn a_member_that_cannot_keep_up_is_told_why_and_sits_out() {
     let flags = format!("{WHOLE} --nodes 4").replace("160", "1600");
-    let network = finished(&plan(&flags), slower(30));
+    let network = finished(&plan(&flags), slower(40));
     let is_told = |event: &Event| matches!(event, Event::TooLate(Lateness::Machine { .. }));
     let told = |node: usize| network.nodes[node].events.iter().filter(|it| is_told(&it.1)).count();
     assert_eq!([told(0), told(3)], [0, 1]);
-    let work_s = network.protocol(3).stats().slots as f64 / 64.0 * 30.0 * RECORD.as_secs_f64();
+    let work_s = network.protocol(3).stats().slots as f64 / 64.0 * 40.0 * RECORD.as_secs_f64();
     assert!(work_s < 0.3 * network.now.as_secs_f64(), "{work_s} {:?}", network.now);
 }
 
