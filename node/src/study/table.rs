@@ -26,6 +26,7 @@ struct Row {
     liars_excluded: usize,
     honest_rounds_left_out: u64,
     honest_excluded: usize,
+    least_honest_weight: Option<f64>,
 }
 
 /// The table, in an order that does not depend on which run has finished first.
@@ -60,6 +61,7 @@ pub(super) fn csv(runner: &Runner, design: &Design, results: &Results) -> Result
             liars_excluded: liars().filter_map(|member| member.excluded_from_round).count(),
             honest_rounds_left_out: honest().map(|member| member.rounds_left_out).sum(),
             honest_excluded: honest().filter_map(|member| member.excluded_from_round).count(),
+            least_honest_weight: honest().filter_map(|member| member.weight).reduce(f64::min),
         })?;
     }
     Ok(table.into_inner()?)

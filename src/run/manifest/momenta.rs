@@ -15,8 +15,8 @@ const NUMBERS_MAX: u64 = 1 << 22;
 pub(crate) const REWEIGHED_MAX: u64 = 12;
 
 /// The others have answered a push after this number of probes for each parameter. The records that
-/// a snapshot needs for taking back are then no larger than its model.
-const PROBES_PER_PARAMETER: u64 = 4;
+/// a snapshot needs for taking back are then at most four times as large as its model.
+const PROBES_PER_PARAMETER: u64 = 16;
 
 /// Whether a run can keep the momenta of this number of members.
 fn momenta_fit(members: usize, parameters: u64) -> bool {

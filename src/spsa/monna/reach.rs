@@ -6,6 +6,8 @@
 //! and vote. [`Manifest::reweighed_heights`](crate::run::manifest::Manifest::reweighed_heights) says
 //! how far that reaches back.
 
+use std::cmp::Reverse;
+
 /// The number of a vote's bytes in a report.
 pub(crate) const VOTE_LEN: usize = 1;
 
@@ -36,10 +38,10 @@ impl Vote {
             .fold(Vote::Nothing, |best, vote| if is_lower(vote, best) { vote } else { best })
     }
 
-    /// The most that more than half of these `votes` would take back.
-    pub(crate) fn of_most(mut votes: Vec<Vote>) -> Vote {
-        votes.sort_unstable();
-        votes.get(votes.len().saturating_sub(1) / 2).copied().unwrap_or_default()
+    /// The most that more than half of these `votes` would take back, and more than may be `faulty`.
+    pub(crate) fn of_most(mut votes: Vec<Vote>, faulty: usize) -> Vote {
+        votes.sort_unstable_by_key(|vote| Reverse(*vote));
+        votes.get(faulty.max(votes.len() / 2)).copied().unwrap_or_default()
     }
 
     pub(crate) fn share(self) -> f64 {
@@ -66,10 +68,17 @@ mod tests {
     #[test]
     fn half_of_the_votes_take_nothing_back() {
         let of_most =
-            |bytes: &[u8]| Vote::of_most(bytes.iter().copied().map(Vote::from_byte).collect());
+            |bytes: &[u8]| Vote::of_most(bytes.iter().copied().map(Vote::from_byte).collect(), 0);
         assert_eq!(of_most(&[]), Vote::Nothing);
         assert_eq!(of_most(&[2, 2, 0, 200]), Vote::Nothing);
         assert_eq!(of_most(&[2, 2, 1, 0]), Vote::Half);
         assert_eq!(of_most(&[2, 0, 2]), Vote::All);
+    }
+
+    #[test]
+    fn liars_alone_take_nothing_back_while_honest_judges_are_away() {
+        assert_eq!(Vote::of_most(vec![Vote::All, Vote::All], 2), Vote::Nothing);
+        assert_eq!(Vote::of_most(vec![Vote::All, Vote::Nothing, Vote::All], 2), Vote::Nothing);
+        assert_eq!(Vote::of_most(vec![Vote::All, Vote::Half, Vote::All], 2), Vote::Half);
     }
 }

@@ -11,6 +11,7 @@ use bincode::{Decode, Encode};
 use smart_default::SmartDefault;
 
 use super::opinion::Opinion;
+use crate::base::id::Origin;
 use crate::run::manifest::Parts;
 
 /// The excess at which a member begins to lose weight. Honest slopes and curvatures both have about
@@ -48,6 +49,15 @@ impl Score {
         let Opinion { slope, curvature } = self.opinion;
         slope.is_finite() && curvature.is_finite() && (0.0..=1.0).contains(&self.weight)
     }
+}
+
+/// The `senders` whose reports count, by the `scores` of all origins. One without weight has no say,
+/// so liars that were found cannot help each other back in. But if the `faulty` ones could be half of
+/// the rest, all have a say.
+pub(crate) fn judges(senders: Vec<Origin>, scores: &[Score], faulty: usize) -> Vec<Origin> {
+    let has_weight = |sender: &Origin| scores[sender.index()].weight > 0.0;
+    let with_weight: Vec<Origin> = senders.iter().copied().filter(has_weight).collect();
+    if with_weight.len() > 2 * faulty { with_weight } else { senders }
 }
 
 /// Sets the next weights of the members that have sent in a height. Fewer than half of them are
@@ -110,6 +120,15 @@ mod tests {
         let slopes = [-9.0, -9.0, 0.0, 0.0, 0.0, 0.0, 0.0];
         let curvatures = [0.0, 0.0, 2.0, 2.0, 0.0, 0.0, 0.0];
         assert_eq!(next(slopes, curvatures, 1.0, 0.0), [0.0, 0.0, STEP, STEP, 1.0, 1.0, 1.0]);
+    }
+
+    #[test]
+    fn judges_without_weight_have_a_say_only_if_liars_could_outvote_the_others() {
+        let scores = [0.0, 0.0, 1.0, 1.0, 1.0, 1.0, 1.0];
+        let scores = scores.map(|weight| Score { weight, ..Score::default() });
+        let origins = |range: std::ops::Range<u16>| range.map(Origin).collect::<Vec<_>>();
+        assert_eq!(judges(origins(0..7), &scores, 2), origins(2..7));
+        assert_eq!(judges(origins(0..5), &scores, 2), origins(0..5));
     }
 
     #[test]

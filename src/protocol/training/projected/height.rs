@@ -6,6 +6,7 @@ use super::records::{Held, Records};
 use super::references::Heard;
 use super::report::ReportLayout;
 use crate::aggregation::Combining;
+use crate::aggregation::quorum::Duty;
 use crate::base::id::Origin;
 use crate::protocol::decided::decision::{ByOrigin, Counting, Weighed};
 use crate::protocol::deciding::Deciding;
@@ -63,6 +64,13 @@ impl<'a> DecidedHeight<'a> {
             && (!self.manifest.ruleset().subspace.bounded_records
                 || self.updates.iter().any(has_weight)
                 || !(0..self.updates.len()).any(has_values))
+    }
+
+    /// The number of liars that it tolerates with this number of `senders`. Members on duty count
+    /// also if they have not sent, and a liar can go off duty and still send.
+    pub(crate) fn tolerated(&self, senders: usize) -> usize {
+        let on_duty = self.records.settings.projected().duty.as_ref().map_or(0, Duty::faulty);
+        on_duty.max(self.manifest.faulty_of(senders))
     }
 
     /// Which of its records count, if the slots were `dealt_to` these members.

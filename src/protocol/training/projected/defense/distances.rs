@@ -7,7 +7,6 @@ use super::interface::{Defense, Judgment, Standing};
 use super::named_rule::{self, NamedRule};
 use super::weighted;
 use crate::aggregation::Reputation;
-use crate::aggregation::quorum::Duty;
 use crate::base::id::Round;
 use crate::protocol::agreed::projected::DefenseOutcome;
 use crate::protocol::method::Test;
@@ -69,9 +68,7 @@ pub(in crate::protocol) fn weigh(
             }
         }
     }
-    // A liar can go off duty, and still send.
-    let on_duty = settings.projected().duty.as_ref().map_or(0, Duty::faulty);
-    let faulty = on_duty.max(manifest.faulty_of(sent.senders()));
+    let faulty = height.tolerated(sent.senders());
     let before = state.last().and_then(|last| last.projected().defense.momenta.clone());
     let mut before = before.unwrap_or_default();
     if let Some(senders) = &settings.projected().senders {

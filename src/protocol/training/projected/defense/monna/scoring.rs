@@ -1,6 +1,5 @@
 //! What all nodes conclude from the judges' reports of a height.
 
-use crate::aggregation::quorum::Duty;
 use crate::base::id::Origin;
 use crate::protocol::agreed::height::HeightSettings;
 use crate::protocol::deciding::Deciding;
@@ -49,9 +48,7 @@ pub(super) fn scores(height: &DecidedHeight<'_>) -> Vec<Score> {
     }
     let mut scores = scores_before(records);
     let senders = senders(records);
-    // A liar can go off duty, and still send.
-    let on_duty = settings.projected().duty.as_ref().map_or(0, Duty::faulty);
-    let tolerated = on_duty.max(manifest.faulty_of(senders.len()));
+    let tolerated = height.tolerated(senders.len());
     if tolerated == 0 {
         // A run that tolerates no liar has nobody to judge them.
         for member in &senders {
@@ -64,7 +61,7 @@ pub(super) fn scores(height: &DecidedHeight<'_>) -> Vec<Score> {
     if faulty == 0 || !matches!(height.heard, Heard::All) {
         return scores;
     }
-    let opinions = opinions(height, &senders, &scores);
+    let opinions = opinions(height, &scores);
     let mut judged: Vec<Score> = senders
         .iter()
         .map(|member| scores[member.index()].after(&opinions[member.index()]))
@@ -93,19 +90,25 @@ pub(super) fn senders(records: Records<'_>) -> Vec<Origin> {
     (0..settings.roster_len as u16).map(Origin).filter(has_measured).collect()
 }
 
-/// The opinions of each origin. A judge without weight has no say, so liars that were found cannot
-/// help each other back in. A missing opinion counts for the last score, so a late report changes
-/// nothing.
-fn opinions(height: &DecidedHeight<'_>, senders: &[Origin], before: &[Score]) -> Vec<Vec<Opinion>> {
+/// The senders whose reports count in a height.
+pub(super) fn judges(height: &DecidedHeight<'_>) -> Vec<Origin> {
+    let senders = senders(height.records);
+    let tolerated = height.tolerated(senders.len());
+    score::judges(senders, &scores_before(height.records), tolerated)
+}
+
+/// The opinions of each origin. A missing opinion counts for the last score, so a late report
+/// changes nothing.
+fn opinions(height: &DecidedHeight<'_>, before: &[Score]) -> Vec<Vec<Opinion>> {
     let DecidedHeight { deciding, records, layout, .. } = *height;
     let mut opinions = vec![Vec::new(); records.settings.roster_len];
     let Some(circle) = circle_of(deciding, records.settings.height) else { return opinions };
-    for judge in senders.iter().filter(|judge| before[judge.index()].weight > 0.0) {
+    for judge in judges(height) {
         let report = records
-            .report(*judge)
+            .report(judge)
             .and_then(|report| report.get(layout.defense + VOTE_LEN..layout.loss));
         let (reported, _) = report.unwrap_or_default().as_chunks();
-        for (place, subject) in circle.subjects(*judge).enumerate() {
+        for (place, subject) in circle.subjects(judge).enumerate() {
             let opinion = reported.get(place).and_then(|bytes| Opinion::from_bytes(*bytes));
             opinions[subject.index()].push(opinion.unwrap_or(before[subject.index()].opinion));
         }

@@ -1,6 +1,6 @@
 //! What judges are asked to [take back](crate::spsa::monna::reach), and what their votes decide.
 
-use super::scoring::{has_judges, senders};
+use super::scoring::{has_judges, judges, senders};
 use crate::base::id::Origin;
 use crate::protocol::agreed::height::HeightSettings;
 use crate::protocol::decided::decision::{ByOrigin, Reweighing};
@@ -38,18 +38,16 @@ pub(super) fn proposal(
     })
 }
 
-/// The part of that proposal for which most judges of a height have voted, if any. A judge that
-/// has no weight has no vote.
+/// The part of that proposal for which most judges of a height have voted, if any.
 pub(super) fn decided(height: &DecidedHeight<'_>) -> Option<Reweighing> {
     let DecidedHeight { run, records, layout, .. } = *height;
     let proposal = proposal(&run.rules, records.state, records.settings)?;
-    let before = &records.state.last()?.projected().defense;
     let vote = |judge: Origin| {
         let byte = records.report(judge).and_then(|report| report.get(layout.defense));
         byte.map_or(Vote::Nothing, |byte| Vote::from_byte(*byte))
     };
-    let judges = senders(records).into_iter().filter(|judge| before.weight(*judge) > 0.0);
-    let vote = Vote::of_most(judges.map(vote).collect());
+    let votes = judges(height).into_iter().map(vote).collect();
+    let vote = Vote::of_most(votes, height.tolerated(senders(records).len()));
     let is_decided = vote != Vote::Nothing && matches!(height.heard, Heard::All);
     is_decided.then_some(Reweighing { share: vote.share(), ..proposal })
 }
