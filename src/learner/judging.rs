@@ -13,14 +13,10 @@ use crate::model::params::{Layout, coefficient};
 use crate::run::manifest::Manifest;
 use crate::spsa::monna::job::{JudgingJob, Subject};
 use crate::spsa::monna::momenta::{Deviation, Momenta, Space};
-use crate::spsa::monna::opinion::{self, Measured, Opinions};
+use crate::spsa::monna::opinion::{self, Opinions};
 use crate::spsa::monna::reach::Vote;
 use crate::spsa::row_parts::Part;
 use crate::spsa::update::PageChange;
-
-/// A judge's probe is this many times as wide as an ordinary one, so that rounding does not hide the
-/// loss's curvature.
-const WIDENING: f64 = 8.0;
 
 /// What a member remembers as a judge. It is not stored: after a restart, it begins with the run's
 /// scores and the newest heights.
@@ -36,7 +32,7 @@ impl Judge {
         Judge {
             momenta: Momenta::new(manifest.basis(), parameters),
             opinions: Opinions::default(),
-            width: WIDENING * manifest.probe_width().epsilon(),
+            width: manifest.probe_width().epsilon(),
         }
     }
 }
@@ -128,14 +124,18 @@ impl Learner {
         after
     }
 
-    /// Probes the subjects that have new records. `middle` is the loss at the model.
+    /// How much the loss falls by a step along the deviation of each subject that has new records,
+    /// at the length of that deviation's noise. `middle` is the loss at the model.
+    ///
+    /// All subjects share that side of the probe. This leaves time for twice the rows, and a step
+    /// along which the loss is very curved counts against its member.
     fn probe_momenta(
         &mut self,
         job: &JudgingJob,
         judge: &Judge,
         loss: &Loss,
         middle: f64,
-    ) -> Vec<(Subject, Measured)> {
+    ) -> Vec<(Subject, f64)> {
         let has_sent = |subject: &&Subject| {
             job.heights.iter().flatten().any(|sent| sent.member == subject.member)
         };
@@ -145,27 +145,14 @@ impl Learner {
         for Deviation { subject, vector, square, noise } in
             judge.momenta.deviations(&space, &senders)
         {
-            // All probes are equally wide, so that none leaves the region where the loss is quadratic.
+            // All probes are equally wide, so that they differ by their slopes and not by rounding.
             let step = Step::new(&space, &vector, judge.width / square.sqrt(), self.state.layout());
-            let [up, down] = self.losses_around(&step, loss);
-            let mut measured = Measured { slope: f64::MIN, curvature: f64::MAX };
-            if (up + down).is_finite() {
-                measured.slope = (up - down) * (square / noise).sqrt();
-                measured.curvature = (up + down - 2.0 * middle).abs() * square / noise;
-            }
-            probed.push((subject, measured));
+            self.shift(&step, 0, -1);
+            let slope = (middle - self.loss(loss)) * (square / noise).sqrt();
+            self.shift(&step, -1, 0);
+            probed.push((subject, if slope.is_finite() { slope } else { f64::MIN }));
         }
         probed
-    }
-
-    /// The loss after a step, and after its opposite.
-    fn losses_around(&mut self, step: &Step, loss: &Loss) -> [f64; 2] {
-        self.shift(step, 0, 1);
-        let up = self.loss(loss);
-        self.shift(step, 1, -1);
-        let down = self.loss(loss);
-        self.shift(step, -1, 0);
-        [up, down]
     }
 
     /// Takes the model `from` one multiple of a step `to` another.

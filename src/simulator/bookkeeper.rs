@@ -115,7 +115,7 @@ impl Trainer for Bookkeeper {
     /// Random opinions, so that verdicts keep changing, and depend on which reports are certified.
     fn judge(&mut self, _: usize, job: &JudgingJob) -> Opinions {
         let mut rng = KeyedRng::from_seed("rumormill v24 bookkeeper", job.secret, 0);
-        let mut opinion = || Opinion { slope: rng.symmetric(4.0), ..Opinion::default() };
+        let mut opinion = || Opinion(rng.symmetric(4.0));
         let of = job.subjects.iter().map(|subject| (subject.member, opinion())).collect();
         Opinions { of, vote: [Vote::Nothing, Vote::Half, Vote::All][rng.index(3) as usize] }
     }

@@ -30,8 +30,7 @@ fn probes_find_a_pull_that_records_do_not_show_and_taking_it_back_mends_more() {
     };
     let whole = score(Parts::default());
     let kept = score(Parts { reach: false, ..Parts::default() });
-    let unprobed =
-        score(Parts { slope: false, curvature: false, reach: false, ..Parts::default() });
+    let unprobed = score(Parts { slope: false, reach: false, ..Parts::default() });
     assert!(whole > kept + 0.01 && whole > unprobed + 0.03, "{whole} {kept} {unprobed}");
 }
 

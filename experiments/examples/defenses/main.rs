@@ -45,7 +45,6 @@ enum Defense {
     NoCosines,
     NoBound,
     NoSlope,
-    NoCurvature,
     NoTakingBack,
     /// Only the scaling of records to the median length
     Clipping,
@@ -65,7 +64,6 @@ impl Defense {
             Defense::NoCosines => overrides.parts.cosines = false,
             Defense::NoBound => overrides.parts.bound = false,
             Defense::NoSlope => overrides.parts.slope = false,
-            Defense::NoCurvature => overrides.parts.curvature = false,
             Defense::NoTakingBack => overrides.parts.reach = false,
             Defense::Clipping | Defense::None => {
                 overrides.rule = Some(Arc::new(Mean));

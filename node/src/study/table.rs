@@ -42,6 +42,8 @@ pub(super) fn csv(runner: &Runner, design: &Design, results: &Results) -> Result
         }
         let liars = || trial.liars.keys().filter_map(|&node| outcome.members.get(node));
         let honest = || outcome.honest(&trial.liars).map(|(_, own)| own);
+        let sending =
+            outcome.honest(&trial.liars).filter(|(node, _)| !trial.abstaining.contains(node));
         table.serialize(Row {
             run: trial.kind,
             rule: if trial.kind == Kind::Undefended {
@@ -61,7 +63,7 @@ pub(super) fn csv(runner: &Runner, design: &Design, results: &Results) -> Result
             liars_excluded: liars().filter_map(|member| member.excluded_from_round).count(),
             honest_rounds_left_out: honest().map(|member| member.rounds_left_out).sum(),
             honest_excluded: honest().filter_map(|member| member.excluded_from_round).count(),
-            least_honest_weight: honest().filter_map(|member| member.weight).reduce(f64::min),
+            least_honest_weight: sending.filter_map(|(_, member)| member.weight).reduce(f64::min),
         })?;
     }
     Ok(table.into_inner()?)

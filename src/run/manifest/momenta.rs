@@ -34,9 +34,6 @@ pub struct Parts {
     /// The slope along a momentum.
     #[default(true)]
     pub slope: bool,
-    /// The curvature along it.
-    #[default(true)]
-    pub curvature: bool,
     /// The bound on its distance from its neighbors, with the panels of records.
     #[default(true)]
     pub bound: bool,

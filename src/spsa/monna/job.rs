@@ -39,9 +39,9 @@ pub struct JudgingJob {
 }
 
 impl JudgingJob {
-    /// The number of its forward passes: one at the model, and two for each subject and for its vote.
+    /// The number of its forward passes: one at the model, one for each subject, and two for its vote.
     pub fn losses(&self) -> usize {
-        1 + 2 * (self.subjects.len() + usize::from(!self.taken_back.is_empty()))
+        1 + self.subjects.len() + 2 * usize::from(!self.taken_back.is_empty())
     }
 }
 

@@ -10,7 +10,7 @@
 //! | It gets its subjects, and their newest records. | [`circle`], [`job`] |
 //! | It adds the records to their momenta, and subtracts the weighted mean. | [`momenta`] |
 //! | It probes the loss along each difference, on new rows of its own. | `learner/judging.rs` |
-//! | Its report has a fading mean of each subject's slope and curvature. | [`opinion`] |
+//! | Its report has a fading mean of each subject's slope. | [`opinion`] |
 //! | The medians over all judges set the weights. | [`score`] |
 //! | The judges vote on whether a lower weight also applies to earlier records. | [`reach`] |
 //!

@@ -1,4 +1,4 @@
-//! What a judge thinks of each subject, and the bytes with which it reports that.
+//! What a judge thinks of each subject, and the byte with which it reports that.
 //!
 //! Rows differ far more than members do. So each measurement is first compared with that of the
 //! median subject on the same rows. Then it is averaged over heights. Only these means are reported,
@@ -16,9 +16,8 @@ use crate::spsa::{lb8, median};
 /// What remains of an opinion after a job.
 const MEMORY: f64 = 0.93;
 
-/// The largest slope and curvature of one job that count.
+/// The largest slope of one job that counts, in standard deviations.
 const SLOPE_MAX: f64 = 6.0;
-const CURVATURE_MAX: f64 = 2.0;
 
 /// No opinion is better than this. Otherwise a liar could save up for a late attack.
 const CREDIT_MAX: f32 = 0.3;
@@ -30,14 +29,10 @@ const UNIT_QUANTILE: f64 = 0.7;
 /// The scale of a report's bytes.
 const EXPONENT: i32 = 0;
 
-/// How a member's momentum compares with that of the median member, for which all numbers are zero.
+/// How much more the loss falls along a member's momentum than along that of the median member, in
+/// standard deviations of the members.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Encode, Decode)]
-pub struct Opinion {
-    /// How much more the loss falls along it, in standard deviations of the members.
-    pub slope: f32,
-    /// The logarithm of how many times more the loss is curved along it.
-    pub curvature: f32,
-}
+pub struct Opinion(pub f32);
 
 /// What a judge reports after a job.
 #[derive(Clone, Debug, Default, PartialEq)]
@@ -49,85 +44,60 @@ pub struct Opinions {
 }
 
 impl Opinion {
-    /// The number of its bytes in a report.
-    pub(crate) const LEN: usize = 2;
-
-    /// The bytes of a judge that has no opinion.
-    pub(crate) const NONE: [u8; Opinion::LEN] = [lb8::ABSTAIN; Opinion::LEN];
+    /// The byte of a judge that has no opinion.
+    pub(crate) const NONE: u8 = lb8::ABSTAIN;
 
     /// The worst opinion that a report can have.
-    pub const WORST: Opinion = Opinion { slope: -f32::MAX, curvature: f32::MAX };
+    pub const WORST: Opinion = Opinion(-f32::MAX);
 
     /// The best one.
-    pub const BEST: Opinion = Opinion { slope: f32::MAX, curvature: -f32::MAX };
+    pub const BEST: Opinion = Opinion(f32::MAX);
 
-    pub(crate) fn to_bytes(self) -> [u8; Opinion::LEN] {
-        [self.slope, self.curvature].map(|number| lb8::encode(number.into(), EXPONENT))
+    pub(crate) fn to_byte(self) -> u8 {
+        lb8::encode(self.0.into(), EXPONENT)
     }
 
-    pub(crate) fn from_bytes(bytes: [u8; Opinion::LEN]) -> Option<Opinion> {
-        let [slope, curvature] = bytes.map(|byte| lb8::decode(byte, EXPONENT));
-        Some(Opinion { slope: slope?, curvature: curvature? })
+    pub(crate) fn from_byte(byte: u8) -> Option<Opinion> {
+        lb8::decode(byte, EXPONENT).map(Opinion)
     }
 
-    /// The median of each number, among at least one opinion.
+    /// The median of at least one opinion.
     pub(crate) fn median(all: &[Opinion]) -> Opinion {
-        let of =
-            |number: fn(&Opinion) -> f32| median(all.iter().map(|it| number(it).into())) as f32;
-        Opinion { slope: of(|it| it.slope), curvature: of(|it| it.curvature) }
+        Opinion(median(all.iter().map(|opinion| opinion.0.into())) as f32)
     }
 }
 
-/// What a probe has found along a member's deviation, in units of that deviation's noise.
-#[derive(Clone, Copy, Debug)]
-pub(crate) struct Measured {
-    pub slope: f64,
-    /// The magnitude of the second difference.
-    pub curvature: f64,
-}
-
-/// Adds the measurements of one job to a judge's opinions.
-pub(crate) fn remember(opinions: &mut Opinions, probed: &[(Subject, Measured)]) {
-    if probed.is_empty() {
+/// Adds the `slopes` that one job has measured to a judge's opinions.
+pub(crate) fn remember(opinions: &mut Opinions, slopes: &[(Subject, f64)]) {
+    if slopes.is_empty() {
         return;
     }
-    let slope = median(probed.iter().map(|(_, it)| it.slope));
-    let curvature = median(probed.iter().map(|(_, it)| it.curvature));
-    let mut deviations: Vec<f64> = probed.iter().map(|(_, it)| (it.slope - slope).abs()).collect();
+    let usual = median(slopes.iter().map(|(_, slope)| *slope));
+    let mut deviations: Vec<f64> = slopes.iter().map(|(_, slope)| (slope - usual).abs()).collect();
     deviations.sort_by(f64::total_cmp);
-    let spread = deviations[(UNIT_QUANTILE * deviations.len() as f64) as usize];
-    for (subject, measured) in probed {
-        let opinion = opinions.of.entry(subject.member).or_insert(subject.score);
-        // A flat loss tells nothing.
-        if spread.is_normal() {
-            let new = (measured.slope - slope) / spread;
-            follow(&mut opinion.slope, new, SLOPE_MAX);
-        }
-        if curvature.is_normal() {
-            let new = libm::log(measured.curvature / curvature);
-            follow(&mut opinion.curvature, new, CURVATURE_MAX);
-        }
-        opinion.slope = opinion.slope.min(CREDIT_MAX);
-        opinion.curvature = opinion.curvature.max(-CREDIT_MAX);
+    let unit = deviations[(UNIT_QUANTILE * deviations.len() as f64) as usize];
+    // A flat loss tells nothing.
+    if !unit.is_normal() {
+        return;
     }
-}
-
-fn follow(mean: &mut f32, new: f64, most: f64) {
-    *mean = (MEMORY * f64::from(*mean) + (1.0 - MEMORY) * new.clamp(-most, most)) as f32;
+    for (subject, slope) in slopes {
+        let Opinion(opinion) = opinions.of.entry(subject.member).or_insert(subject.score);
+        let new = ((slope - usual) / unit).clamp(-SLOPE_MAX, SLOPE_MAX);
+        let mean = MEMORY * f64::from(*opinion) + (1.0 - MEMORY) * new;
+        *opinion = CREDIT_MAX.min(mean as f32);
+    }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
-    /// The opinions after ten jobs that have measured these slopes and curvatures.
-    fn opinions(measured: &[(f64, f64)]) -> Vec<Opinion> {
-        let probe = |(index, &(slope, curvature)): (u8, &(f64, f64))| {
-            let subject =
-                Subject { member: NodeId([index; 32]), weight: 1.0, score: Opinion::default() };
-            (subject, Measured { slope, curvature })
+    /// The opinions after ten jobs that have measured these slopes.
+    fn opinions(slopes: &[f64]) -> Vec<Opinion> {
+        let probe = |(index, &slope): (u8, &f64)| {
+            (Subject { member: NodeId([index; 32]), weight: 1.0, score: Opinion::default() }, slope)
         };
-        let probed: Vec<_> = (0..).zip(measured).map(probe).collect();
+        let probed: Vec<_> = (0..).zip(slopes).map(probe).collect();
         let mut opinions = Opinions::default();
         for _ in 0..10 {
             remember(&mut opinions, &probed);
@@ -137,29 +107,26 @@ mod tests {
 
     #[test]
     fn opinions_do_not_depend_on_the_scale_of_the_loss_and_earn_little_credit() {
-        let measured = [(1.0, 1.0), (2.0, 1.0), (3.0, 1.0), (90.0, 0.01), (f64::MIN / 4.0, 1e9)];
-        let found = opinions(&measured);
-        assert_eq!(
-            found,
-            opinions(&measured.map(|(slope, curvature)| (slope / 4.0, curvature / 4.0)))
-        );
+        let slopes = [1.0, 2.0, 3.0, 90.0, f64::MIN / 4.0];
+        let found = opinions(&slopes);
+        assert_eq!(found, opinions(&slopes.map(|slope| slope / 4.0)));
         assert_eq!(found[1], Opinion::default());
-        assert_eq!(found[3], Opinion { slope: CREDIT_MAX, curvature: -CREDIT_MAX });
-        assert!(found[4].slope < -3.0 && found[4].curvature > 1.0, "{found:?}");
+        assert_eq!(found[3], Opinion(CREDIT_MAX));
+        assert!(found[4].0 < -3.0, "{found:?}");
     }
 
     #[test]
-    fn a_flat_loss_changes_no_opinion() {
-        assert_eq!(opinions(&[(0.0, 0.0); 4]), [Opinion::default(); 4]);
+    fn a_flat_loss_gives_no_opinion() {
+        assert_eq!(opinions(&[0.0; 4]), []);
     }
 
     #[test]
-    fn any_bytes_are_a_finite_opinion_or_none() {
+    fn any_byte_is_a_finite_opinion_or_none() {
         for byte in 0..=u8::MAX {
-            let opinion = Opinion::from_bytes([byte; 2]);
-            assert_eq!(opinion.is_none(), byte == lb8::ABSTAIN);
-            assert!(opinion.is_none_or(|it| it.slope.abs() < 100.0 && it.to_bytes() == [byte; 2]));
+            let opinion = Opinion::from_byte(byte);
+            assert_eq!(opinion.is_none(), byte == Opinion::NONE);
+            assert!(opinion.is_none_or(|it| it.0.abs() < 100.0 && it.to_byte() == byte));
         }
-        assert!(Opinion::from_bytes(Opinion::WORST.to_bytes()).unwrap().slope < -SLOPE_MAX as f32);
+        assert!(Opinion::from_byte(Opinion::WORST.to_byte()).unwrap().0 < -SLOPE_MAX as f32);
     }
 }

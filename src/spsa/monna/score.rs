@@ -1,8 +1,7 @@
 //! From the judges' reports to the members' weights.
 //!
-//! Of `n` members, `f` may lie. So a member's slope and curvature are compared with the `(n − f)`-th
-//! best ones, which liars cannot choose. A low slope shows a push that the others have to undo. A
-//! high curvature shows a steady push, also if the liar pays for it with real help.
+//! Of `n` members, `f` may lie. So a member's score is compared with the `(n − f)`-th best one, which
+//! liars cannot choose. A low score shows a push that the others have to undo.
 //!
 //! With few probes, it costs little to lower an honest member's weight somewhat, and much to miss a
 //! liar. So weights fall early and gently.
@@ -12,14 +11,12 @@ use smart_default::SmartDefault;
 
 use super::opinion::Opinion;
 use crate::base::id::Origin;
-use crate::run::manifest::Parts;
 
-/// The excess at which a member begins to lose weight. Honest slopes and curvatures both have about
-/// twice this standard deviation.
+/// The shortfall at which a member begins to lose weight.
 const SLACK: f32 = 0.06;
 
-/// The further excess at which it has none.
-const RAMP: Opinion = Opinion { slope: 0.25, curvature: 1.0 };
+/// The further shortfall at which it has none.
+const RAMP: f32 = 0.25;
 
 /// Weights are multiples of this, so that noise seldom changes them. A weight rises by at most this
 /// in a height.
@@ -46,8 +43,7 @@ impl Score {
     }
 
     pub(crate) fn is_plausible(&self) -> bool {
-        let Opinion { slope, curvature } = self.opinion;
-        slope.is_finite() && curvature.is_finite() && (0.0..=1.0).contains(&self.weight)
+        self.opinion.0.is_finite() && (0.0..=1.0).contains(&self.weight)
     }
 }
 
@@ -61,65 +57,44 @@ pub(crate) fn judges(senders: Vec<Origin>, scores: &[Score], faulty: usize) -> V
 }
 
 /// Sets the next weights of the members that have sent in a height. Fewer than half of them are
-/// `faulty`, and no more than these lose all weight. `probes_per_parameter` are a member's in that height.
-pub(crate) fn weigh(scores: &mut [Score], faulty: usize, probes_per_parameter: f32, parts: Parts) {
+/// `faulty`, and only so many lose weight. `probes_per_parameter` are a member's in that height.
+pub(crate) fn weigh(scores: &mut [Score], faulty: usize, probes_per_parameter: f32) {
     // With many probes, honest members differ by their rows, and not only by the probes' noise. The
     // model answers such a difference as it answers a push.
     let unit = (1.0 + probes_per_parameter).sqrt();
-    let slopes = excesses(scores, faulty, |opinion| -opinion.slope / unit);
-    let curvatures = excesses(scores, faulty, |opinion| opinion.curvature / unit);
-    let cut = |member: usize| {
-        let by_slope = if parts.slope { slopes[member] / RAMP.slope } else { 0.0 };
-        let by_curvature = if parts.curvature { curvatures[member] / RAMP.curvature } else { 0.0 };
-        by_slope.max(by_curvature)
-    };
-    let mut order: Vec<usize> = (0..scores.len()).collect();
-    order.sort_by(|a, b| cut(*b).total_cmp(&cut(*a)));
-    for (rank, member) in order.into_iter().enumerate() {
-        let allowed = 1.0 - (cut(member) / STEP).floor() * STEP;
-        let least = if rank < faulty { 0.0 } else { STEP };
-        scores[member].weight = allowed.min(scores[member].weight + STEP).max(least);
-    }
-}
-
-/// By how much a `number` of each member exceeds the usual one and its slack.
-fn excesses(scores: &[Score], faulty: usize, number: impl Fn(Opinion) -> f32) -> Vec<f32> {
-    let numbers: Vec<f32> = scores.iter().map(|score| number(score.opinion)).collect();
-    let mut sorted = numbers.clone();
+    let mut sorted: Vec<f32> = scores.iter().map(|score| score.opinion.0).collect();
     sorted.sort_by(f32::total_cmp);
-    let usual = sorted[sorted.len() - 1 - faulty];
-    numbers.iter().map(|number| (number - usual - SLACK).max(0.0)).collect()
+    let usual = sorted[faulty];
+    for score in scores {
+        let shortfall = (usual - score.opinion.0) / unit;
+        let cut = ((shortfall - SLACK) / RAMP).clamp(0.0, 1.0);
+        let allowed = 1.0 - (cut / STEP).floor() * STEP;
+        score.weight = allowed.min(score.weight + STEP);
+    }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
-    /// The next weights of seven members with these slopes, curvatures and weights.
-    fn next(slopes: [f32; 7], curvatures: [f32; 7], weight: f32, per_parameter: f32) -> [f32; 7] {
-        let score = |at: usize| Score {
-            opinion: Opinion { slope: slopes[at], curvature: curvatures[at] },
-            weight,
-        };
-        let mut scores: [Score; 7] = std::array::from_fn(score);
-        weigh(&mut scores, 2, per_parameter, Parts::default());
+    /// The next weights of seven members with these opinions, which all have this weight.
+    fn next(opinions: [f32; 7], weight: f32, per_parameter: f32) -> [f32; 7] {
+        let mut scores = opinions.map(|opinion| Score { opinion: Opinion(opinion), weight });
+        weigh(&mut scores, 2, per_parameter);
         scores.map(|score| score.weight)
     }
 
     #[test]
-    fn weights_fall_with_a_low_slope_or_a_high_curvature_and_less_with_many_probes() {
-        let slopes = [0.3, 0.1, 0.0, 0.0, 0.0, -0.2, -0.4];
-        assert_eq!(next(slopes, [0.0; 7], 1.0, 0.0), [1.0, 1.0, 1.0, 1.0, 1.0, 0.5, 0.0]);
-        assert_eq!(next(slopes, [0.0; 7], 1.0, 24.0), [1.0; 7]);
-        let curvatures = [0.6, 0.1, 0.0, 0.0, 0.0, -0.3, -0.3];
-        assert_eq!(next([0.0; 7], curvatures, 1.0, 0.0), [0.5, 1.0, 1.0, 1.0, 1.0, 1.0, 1.0]);
+    fn weights_fall_with_a_low_score_and_less_with_many_probes() {
+        let opinions = [0.3, 0.1, 0.0, 0.0, 0.0, -0.2, -0.4];
+        assert_eq!(next(opinions, 1.0, 0.0), [1.0, 1.0, 1.0, 1.0, 1.0, 0.5, 0.0]);
+        assert_eq!(next(opinions, 1.0, 24.0), [1.0; 7]);
     }
 
     #[test]
-    fn no_more_members_lose_all_weight_than_may_lie() {
-        let slopes = [-9.0, -9.0, 0.0, 0.0, 0.0, 0.0, 0.0];
-        let curvatures = [0.0, 0.0, 2.0, 2.0, 0.0, 0.0, 0.0];
-        assert_eq!(next(slopes, curvatures, 1.0, 0.0), [0.0, 0.0, STEP, STEP, 1.0, 1.0, 1.0]);
+    fn no_more_members_lose_weight_than_may_lie() {
+        let opinions = [-9.0, -8.0, -7.0, 0.0, 0.0, 0.0, 0.0];
+        assert_eq!(next(opinions, 1.0, 0.0), [0.0, 0.0, 1.0, 1.0, 1.0, 1.0, 1.0]);
     }
 
     #[test]
@@ -133,6 +108,6 @@ mod tests {
 
     #[test]
     fn a_weight_returns_step_by_step() {
-        assert_eq!(next([0.0; 7], [0.0; 7], 0.25, 0.0), [0.375; 7]);
+        assert_eq!(next([0.0; 7], 0.25, 0.0), [0.375; 7]);
     }
 }

@@ -91,13 +91,13 @@ impl Examiner for Judge {
         let Some((me, circle)) = me.zip(circle_of(deciding, settings.height)) else {
             return Vec::new();
         };
-        let bytes = |subject| {
+        let byte = |subject| {
             let opinion =
                 deciding.state().roster().id(subject).and_then(|id| self.opinions.of.get(id));
-            opinion.map_or(Opinion::NONE, |opinion| opinion.to_bytes())
+            opinion.map_or(Opinion::NONE, |opinion| opinion.to_byte())
         };
         let vote = if self.height == settings.height { self.opinions.vote } else { Vote::Nothing };
-        std::iter::once(vote as u8).chain(circle.subjects(me).flat_map(bytes)).collect()
+        std::iter::once(vote as u8).chain(circle.subjects(me).map(byte)).collect()
     }
 }
 

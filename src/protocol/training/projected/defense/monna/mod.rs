@@ -20,7 +20,6 @@ use crate::protocol::training::projected::report::ReportLayout;
 use crate::run::manifest::Manifest;
 use crate::sparse::finding::Finding;
 use crate::spsa::monna::circle::SUBJECTS_MAX;
-use crate::spsa::monna::opinion::Opinion;
 use crate::spsa::monna::reach::VOTE_LEN;
 use judge::Judge;
 
@@ -29,7 +28,7 @@ pub(in crate::protocol) struct Monna;
 
 impl Defense for Monna {
     fn report_len(&self, roster_len: usize) -> usize {
-        VOTE_LEN + Opinion::LEN * roster_len.min(SUBJECTS_MAX)
+        VOTE_LEN + roster_len.min(SUBJECTS_MAX)
     }
 
     fn examiner(&self, run: &Run) -> Option<Box<dyn Examiner>> {

@@ -43,7 +43,8 @@ fn scores_before(Records { state, settings, .. }: Records<'_>) -> Vec<Score> {
 pub(super) fn scores(height: &DecidedHeight<'_>) -> Vec<Score> {
     let DecidedHeight { manifest, records, .. } = *height;
     let settings = records.settings;
-    if !has_judges(manifest, settings) || manifest.subspace.overrides.trusts_all {
+    let overrides = &manifest.subspace.overrides;
+    if !has_judges(manifest, settings) || overrides.trusts_all || !overrides.parts.slope {
         return vec![Score::default(); settings.roster_len];
     }
     let mut scores = scores_before(records);
@@ -66,12 +67,7 @@ pub(super) fn scores(height: &DecidedHeight<'_>) -> Vec<Score> {
         .iter()
         .map(|member| scores[member.index()].after(&opinions[member.index()]))
         .collect();
-    score::weigh(
-        &mut judged,
-        faulty,
-        probes_per_parameter(manifest, settings),
-        manifest.subspace.overrides.parts,
-    );
+    score::weigh(&mut judged, faulty, probes_per_parameter(manifest, settings));
     for (member, score) in senders.iter().zip(judged) {
         scores[member.index()] = score;
     }
@@ -107,9 +103,9 @@ fn opinions(height: &DecidedHeight<'_>, before: &[Score]) -> Vec<Vec<Opinion>> {
         let report = records
             .report(judge)
             .and_then(|report| report.get(layout.defense + VOTE_LEN..layout.loss));
-        let (reported, _) = report.unwrap_or_default().as_chunks();
+        let reported = report.unwrap_or_default();
         for (place, subject) in circle.subjects(judge).enumerate() {
-            let opinion = reported.get(place).and_then(|bytes| Opinion::from_bytes(*bytes));
+            let opinion = reported.get(place).copied().and_then(Opinion::from_byte);
             opinions[subject.index()].push(opinion.unwrap_or(before[subject.index()].opinion));
         }
     }
