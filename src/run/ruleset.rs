@@ -34,7 +34,8 @@ pub struct Ruleset {
     pub awaited_members: bool,
     /// [The distances of momenta](crate::spsa::monna::bound) weigh the members, where they fit.
     pub momenta: bool,
-    /// With SPSA, members [probe each other's momenta](crate::spsa::monna). Otherwise, they rate records where momenta do not fit.
+    /// With SPSA, members [probe each other's momenta](crate::spsa::monna). Otherwise, they rate
+    /// records where momenta do not fit.
     pub probed_momenta: bool,
     /// The test within the rounds of SPSA's default defense.
     pub spsa_aggregator: fn(&Manifest) -> &'static dyn Aggregator,

@@ -88,11 +88,15 @@ impl Manifest {
         self.spsa.is_some() && is_monna && self.subspace.overrides.rule.is_none()
     }
 
-    /// The test within the rounds of that defense.
+    /// Whether SPSA's records have so few probes that an honest one is nearly all noise.
+    pub fn has_short_records(&self) -> bool {
+        self.spsa
+            .is_some_and(|spsa| spsa.costly.is_some() || (spsa.fixed && spsa.probes < SHORT_PROBES))
+    }
+
+    /// The test within the rounds of SPSA's defense.
     pub(crate) fn cosines(&self) -> &'static dyn Aggregator {
-        let is_short =
-            |spsa: Spsa| spsa.costly.is_some() || (spsa.fixed && spsa.probes < SHORT_PROBES);
-        if self.spsa.is_some_and(is_short) { &Cosines::OF_SHORT_RECORDS } else { &Cosines::USUAL }
+        if self.has_short_records() { &Cosines::OF_SHORT_RECORDS } else { &Cosines::USUAL }
     }
 
     /// Whether the run waits, within bounds, for members that are slow or far away.

@@ -23,9 +23,10 @@ pub struct Defense {
     /// Whether a liar is left out only once it harms the others, as when sites have other classes.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub needs_harm: bool,
-    /// Whether records are so short that a gentle push can pass, and no audit repeats them.
+    /// Whether a gentle push can pass SPSA's defense, and no audit repeats it. That is so with short
+    /// records, and in a run that is too large for the bound.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub has_few_probes: bool,
+    pub misses_gentle_push: bool,
 }
 
 impl Defense {
@@ -34,13 +35,15 @@ impl Defense {
         let by = defenses(manifest);
         let updates =
             if by.is_empty() { 0 } else { manifest.faulty_of(manifest.senders_of(working)) };
+        let lacks_bound = manifest.probes_momenta() && manifest.momentum_len(working).is_none();
+        let is_weak = manifest.has_short_records() || lacks_bound;
         Defense {
             votes: manifest.faulty_of(voters.min(manifest.voters_max())),
             updates,
             by,
             is_bounded: manifest.is_black_box(),
             needs_harm: manifest.sparse.as_ref().is_some_and(|it| it.fit.has_other_classes()),
-            has_few_probes: manifest.costly().is_some() && manifest.subspace.audit_permille == 0,
+            misses_gentle_push: is_weak && manifest.subspace.audit_permille == 0,
         }
     }
 
@@ -68,10 +71,10 @@ impl fmt::Display for Defense {
                 "leaves out up to {updates} of its members for lying, by {by}, but only once they \
                  harm the others: sites have other classes, so a gentle liar costs accuracy unnamed"
             ),
-            _ if self.has_few_probes => write!(
+            _ if self.misses_gentle_push => write!(
                 f,
-                "leaves out up to {updates} of its members for lying, by {by}; with the few probes of a \
-                 costly loss, a gentle push can still cost some points of accuracy unnamed"
+                "leaves out up to {updates} of its members for lying, by {by}; without audits, a \
+                 gentle push can still cost some points of accuracy unnamed"
             ),
             1 => write!(f, "withstands 1 lying member, by {by}"),
             _ => write!(f, "withstands {updates} lying members, by {by}"),
@@ -123,21 +126,29 @@ mod tests {
     }
 
     #[test]
-    fn a_costly_run_claims_to_withstand_liars_only_with_audits() {
-        let text = |audit_permille| {
+    fn spsa_with_short_records_or_without_the_bound_claims_to_withstand_liars_only_with_audits() {
+        let text = |audit_permille, parameters, probes, costly| {
             let subspace = Subspace {
                 selection: Rule::Nna,
                 redundancy: 3,
                 audit_permille,
+                parameters,
                 ..Subspace::default()
             };
             let mut run = Manifest { method: MethodKind::Spsa, subspace, ..Manifest::template() };
-            let costly = Some(Costly { rounds: 600, watched_rows: 32 });
-            run.spsa = Some(Spsa { costly, ..size::settings(&run, None, None) });
+            run.spsa = Some(Spsa { costly, ..size::settings(&run, None, probes) });
             Defense::new(&run, 7, 7).to_string()
         };
-        assert!(text(50).starts_with("withstands 2 lying members"));
-        assert!(text(0).starts_with("leaves out up to 2") && text(0).contains("few probes"));
+        assert!(text(0, 5000, None, None).starts_with("withstands 2 lying members"));
+        let costly = Some(Costly { rounds: 600, watched_rows: 32 });
+        for (parameters, probes, costly) in
+            [(5000, None, costly), (5000, Some(24), None), (1 << 20, None, None)]
+        {
+            assert!(text(50, parameters, probes, costly).starts_with("withstands 2 lying members"));
+            let unaudited = text(0, parameters, probes, costly);
+            assert!(unaudited.starts_with("leaves out up to 2"), "{unaudited}");
+            assert!(unaudited.contains("gentle push"), "{unaudited}");
+        }
     }
 
     #[test]

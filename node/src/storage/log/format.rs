@@ -87,7 +87,7 @@ pub(super) fn parse(path: &Path, bytes: &[u8], run: RunId) -> Result<ParsedLog, 
 /// The error for a file that does not begin like a log of this version.
 fn unknown(path: PathBuf, bytes: &[u8]) -> StoreError {
     let name = &MAGIC[..MAGIC.len() - 2];
-    match bytes.get(name.len()..MAGIC.len()).filter(|_| bytes.starts_with(name)) {
+    match bytes.strip_prefix(name).and_then(|rest| rest.get(..MAGIC.len() - name.len())) {
         Some(version) if !bytes.starts_with(&MAGIC) && !bytes.starts_with(&RELEASED_MAGIC) => {
             StoreError::Version { path, found: String::from_utf8_lossy(version).into_owned() }
         }
