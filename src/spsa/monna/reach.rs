@@ -11,6 +11,15 @@ use std::cmp::Reverse;
 /// The number of a vote's bytes in a report.
 pub(crate) const VOTE_LEN: usize = 1;
 
+/// Only a member with at most this weight can lose earlier records. An honest one often has somewhat
+/// less than all. Its records must stay, since lying judges win a close vote sooner or later.
+const WEIGHT_MAX: f32 = 0.25;
+
+/// The weight that is proposed for the earlier records of a member with this `weight`.
+pub(crate) fn proposed(weight: f32) -> f64 {
+    if weight <= WEIGHT_MAX { weight.into() } else { 1.0 }
+}
+
 /// How much of a proposal a judge would take back.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Vote {
@@ -52,6 +61,11 @@ impl Vote {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_member_that_is_only_doubted_keeps_its_earlier_records() {
+        assert_eq!([0.0, 0.25, 0.375, 0.875].map(proposed), [0.0, 0.25, 1.0, 1.0]);
+    }
 
     #[test]
     fn a_judge_takes_back_only_what_lowers_its_loss() {

@@ -10,12 +10,12 @@ use crate::protocol::run_state::state::RunState;
 use crate::protocol::training::projected::height::DecidedHeight;
 use crate::protocol::training::projected::references::Heard;
 use crate::run::manifest::REWEIGHED_MAX;
-use crate::spsa::monna::reach::Vote;
+use crate::spsa::monna::reach::{Vote, proposed};
 
 const _: () = assert!(REWEIGHED_MAX < KEPT_HEIGHTS, "records are weighed again from ledgers");
 
-/// What the judges of the lowest open height vote on: that the members' weights in it also apply to
-/// the heights before. `None` if all have their whole weight.
+/// What the judges of the lowest open height vote on: that the low weights in it also apply to the
+/// heights before. `None` if there are none.
 pub(super) fn proposal(
     rules: &Rules,
     state: &RunState,
@@ -25,7 +25,7 @@ pub(super) fn proposal(
     let probes = (settings.working().len() * settings.projected().assignment_len) as u64;
     let reach = manifest.reweighed_heights(probes);
     let weights = &state.last()?.projected().defense.weights;
-    let limits: Vec<f64> = weights.iter().map(|weight| f64::from(*weight)).collect();
+    let limits: Vec<f64> = weights.iter().copied().map(proposed).collect();
     let is_asked = reach > 0
         && has_judges(manifest, settings)
         && manifest.subspace.overrides.parts.reach
