@@ -126,9 +126,6 @@ impl Learner {
 
     /// How much the loss falls by a step along the deviation of each subject that has new records,
     /// at the length of that deviation's noise. `middle` is the loss at the model.
-    ///
-    /// All subjects share that side of the probe. This leaves time for twice the rows, and a step
-    /// along which the loss is very curved counts against its member.
     fn probe_momenta(
         &mut self,
         job: &JudgingJob,
@@ -147,12 +144,19 @@ impl Learner {
         {
             // All probes are equally wide, so that they differ by their slopes and not by rounding.
             let step = Step::new(&space, &vector, judge.width / square.sqrt(), self.state.layout());
-            self.shift(&step, 0, -1);
-            let slope = (middle - self.loss(loss)) * (square / noise).sqrt();
-            self.shift(&step, -1, 0);
+            let before = if job.is_two_sided { self.loss_at(&step, 1, loss) } else { middle };
+            let slope = (before - self.loss_at(&step, -1, loss)) * (square / noise).sqrt();
             probed.push((subject, if slope.is_finite() { slope } else { f64::MIN }));
         }
         probed
+    }
+
+    /// The loss after this `multiple` of a step.
+    fn loss_at(&mut self, step: &Step, multiple: i32, loss: &Loss) -> f64 {
+        self.shift(step, 0, multiple);
+        let after = self.loss(loss);
+        self.shift(step, multiple, 0);
+        after
     }
 
     /// Takes the model `from` one multiple of a step `to` another.

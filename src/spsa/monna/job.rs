@@ -31,6 +31,9 @@ pub struct JudgingJob {
     pub taken_back: Vec<PageChange>,
     /// The number of rows of each loss.
     pub rows: u32,
+    /// Whether each probe has both sides. Otherwise all share the loss at the model, which leaves
+    /// time for twice the rows. But in a wide probe, the curvature would then outweigh the slope.
+    pub is_two_sided: bool,
     /// The members among which the rows are dealt, if the judge draws only from
     /// [its part](crate::spsa::row_parts).
     pub row_holders: Option<Arc<[NodeId]>>,
@@ -39,9 +42,11 @@ pub struct JudgingJob {
 }
 
 impl JudgingJob {
-    /// The number of its forward passes: one at the model, one for each subject, and two for its vote.
+    /// The number of its forward passes: one at the model, one for each side of a probe, and two for
+    /// its vote.
     pub fn losses(&self) -> usize {
-        1 + self.subjects.len() + 2 * usize::from(!self.taken_back.is_empty())
+        let sides = if self.is_two_sided { 2 } else { 1 };
+        1 + sides * self.subjects.len() + 2 * usize::from(!self.taken_back.is_empty())
     }
 }
 

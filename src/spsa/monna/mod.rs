@@ -12,7 +12,7 @@
 //! | It probes the loss along each difference, on new rows of its own. | `learner/judging.rs` |
 //! | Its report has a fading mean of each subject's slope. | [`opinion`] |
 //! | The medians over all judges set the weights. | [`score`] |
-//! | The judges vote on whether a lower weight also applies to earlier records. | [`reach`] |
+//! | The judges vote on whether a very low weight also applies to earlier records. | [`reach`] |
 //!
 //! Only the reports are certified. A judge's momenta stay with it, so a late node needs none of them.
 

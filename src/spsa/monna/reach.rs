@@ -1,9 +1,10 @@
 //! Taking back what a member has added before its weight fell.
 //!
 //! A liar is found some heights after it has begun, and few probes cannot learn back what was lost.
-//! So its last records can get its new weight, too. But the others may already have answered its push,
-//! and the model would then overshoot without it. So judges measure the loss without those records,
-//! and vote. [`Manifest::reweighed_heights`](crate::run::manifest::Manifest::reweighed_heights) says
+//! So once its weight is very low, that can apply to its last records, too. But the others may already
+//! have answered its push, and the model would then overshoot without it. So judges measure the loss
+//! without those records, and vote.
+//! [`Manifest::reweighed_heights`](crate::run::manifest::Manifest::reweighed_heights) says
 //! how far that reaches back.
 
 use std::cmp::Reverse;

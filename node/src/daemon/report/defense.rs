@@ -35,15 +35,13 @@ impl Defense {
         let by = defenses(manifest);
         let updates =
             if by.is_empty() { 0 } else { manifest.faulty_of(manifest.senders_of(working)) };
-        let lacks_bound = manifest.probes_momenta() && manifest.momentum_len(working).is_none();
-        let is_weak = manifest.has_short_records() || lacks_bound;
         Defense {
             votes: manifest.faulty_of(voters.min(manifest.voters_max())),
             updates,
             by,
             is_bounded: manifest.is_black_box(),
             needs_harm: manifest.sparse.as_ref().is_some_and(|it| it.fit.has_other_classes()),
-            misses_gentle_push: is_weak && manifest.subspace.audit_permille == 0,
+            misses_gentle_push: misses_gentle_push(manifest, working),
         }
     }
 
@@ -51,8 +49,18 @@ impl Defense {
     pub(crate) fn of(protocol: &Protocol) -> Defense {
         let (manifest, state) = (protocol.manifest(), protocol.state());
         let working = state.on_duty(manifest).unwrap_or_else(|| state.active(manifest));
-        Defense::new(manifest, state.voters().voting().len(), working.len())
+        Defense {
+            // The bound needs room also for the members that are away.
+            misses_gentle_push: misses_gentle_push(manifest, state.roster().len()),
+            ..Defense::new(manifest, state.voters().voting().len(), working.len())
+        }
     }
+}
+
+/// Whether a gentle push can pass in a run of SPSA with this number of members.
+fn misses_gentle_push(manifest: &Manifest, members: usize) -> bool {
+    let lacks_bound = manifest.probes_momenta() && manifest.momentum_len(members).is_none();
+    (manifest.has_short_records() || lacks_bound) && manifest.subspace.audit_permille == 0
 }
 
 impl fmt::Display for Defense {

@@ -12,6 +12,7 @@ use crate::protocol::run::Run;
 use crate::protocol::training::projected::defense::interface::Examiner;
 use crate::protocol::training::projected::estimator::spsa::updates::values;
 use crate::protocol::training::projected::records::Held;
+use crate::run::manifest::Width;
 use crate::spsa::monna::job::{Due, JudgingJob, MemberHeight, Schedule, Subject};
 use crate::spsa::monna::opinion::{Opinion, Opinions};
 use crate::spsa::monna::reach::Vote;
@@ -76,6 +77,7 @@ impl Examiner for Judge {
             heights: heights.map(|height| records_of(held, height, &origins)).collect(),
             taken_back: proposal.as_ref().map(changes_by).unwrap_or_default(),
             rows,
+            is_two_sided: manifest.probe_width() > Width::USUAL,
             row_holders: spsa.row_holders.clone(),
             secret: self.secret.next_u64(),
         })

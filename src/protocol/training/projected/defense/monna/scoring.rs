@@ -57,9 +57,8 @@ pub(super) fn scores(height: &DecidedHeight<'_>) -> Vec<Score> {
         }
         return scores;
     }
-    // Members that are away cannot outvote anybody.
-    let faulty = tolerated.min(senders.len().saturating_sub(1) / 2);
-    if faulty == 0 || !matches!(height.heard, Heard::All) {
+    // Liars must not be half of the judges, as they could be while honest members abstain.
+    if senders.len() <= 2 * tolerated || !matches!(height.heard, Heard::All) {
         return scores;
     }
     let opinions = opinions(height, &scores);
@@ -67,7 +66,7 @@ pub(super) fn scores(height: &DecidedHeight<'_>) -> Vec<Score> {
         .iter()
         .map(|member| scores[member.index()].after(&opinions[member.index()]))
         .collect();
-    score::weigh(&mut judged, faulty, probes_per_parameter(manifest, settings));
+    score::weigh(&mut judged, tolerated, probes_per_parameter(manifest, settings));
     for (member, score) in senders.iter().zip(judged) {
         scores[member.index()] = score;
     }
