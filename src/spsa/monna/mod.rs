@@ -24,3 +24,11 @@ pub mod opinion;
 pub mod reach;
 pub mod score;
 mod vector;
+
+/// Fewer members than these show their noise poorly.
+const FEW_MEMBERS: f64 = 7.0;
+
+/// How many times further one of this number of `members` may be below the others, because they are few.
+fn widening(members: usize) -> f64 {
+    (FEW_MEMBERS / members as f64).sqrt().max(1.0)
+}

@@ -10,6 +10,7 @@ use bincode::{Decode, Encode};
 use smart_default::SmartDefault;
 
 use super::opinion::Opinion;
+use super::widening;
 use crate::base::id::Origin;
 
 /// The shortfall at which a member begins to lose weight.
@@ -61,7 +62,7 @@ pub(crate) fn judges(senders: Vec<Origin>, scores: &[Score], faulty: usize) -> V
 pub(crate) fn weigh(scores: &mut [Score], faulty: usize, probes_per_parameter: f32) {
     // With many probes, honest members differ by their rows, and not only by the probes' noise. The
     // model answers such a difference as it answers a push.
-    let unit = (1.0 + probes_per_parameter).sqrt();
+    let unit = (1.0 + probes_per_parameter).sqrt() * widening(scores.len()) as f32;
     let mut sorted: Vec<f32> = scores.iter().map(|score| score.opinion.0).collect();
     sorted.sort_by(f32::total_cmp);
     let usual = sorted[faulty];
@@ -89,6 +90,15 @@ mod tests {
         let opinions = [0.3, 0.1, 0.0, 0.0, 0.0, -0.2, -0.4];
         assert_eq!(next(opinions, 1.0, 0.0), [1.0, 1.0, 1.0, 1.0, 1.0, 0.5, 0.0]);
         assert_eq!(next(opinions, 1.0, 24.0), [1.0; 7]);
+    }
+
+    #[test]
+    fn few_members_lose_weight_later() {
+        let mut scores =
+            [0.0, 0.0, 0.0, -0.32].map(|it| Score { opinion: Opinion(it), weight: 1.0 });
+        weigh(&mut scores, 1, 0.0);
+        assert_eq!(scores[3].weight, 0.375);
+        assert_eq!(next([0.0, 0.0, 0.0, 0.0, 0.0, 0.0, -0.32], 1.0, 0.0)[6], 0.0);
     }
 
     #[test]

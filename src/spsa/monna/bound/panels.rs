@@ -18,6 +18,7 @@ use bincode::{Decode, Encode};
 use super::{DECAY, cut_at};
 use crate::base::id::Origin;
 use crate::spsa::median;
+use crate::spsa::monna::widening;
 
 /// The gaps below the usual score, in units of noise, at which a member begins to lose weight, and loses all
 /// in one height. Honest members seldom get to the first, and hardly ever to the second.
@@ -26,9 +27,6 @@ const GAP: RangeInclusive<f64> = 7.0..=16.0;
 /// The weight that a member without any gap gets back in a height. A liar that stays just within the allowed
 /// gap gets none back.
 const RECOVERY: f32 = 0.25;
-
-/// Fewer members than these show their noise poorly, so their allowed gap is wider.
-const FEW_MEMBERS: f64 = 7.0;
 
 /// Smaller differences between cosines come from rounding.
 const ROUNDING: f64 = 1e-9;
@@ -51,8 +49,7 @@ impl Panel {
         self.add(members, cosines);
         let scores =
             Vec::from_iter(members.iter().map(|member| median(self.opinions_on(members, *member))));
-        let widening = (FEW_MEMBERS / members.len() as f64).sqrt();
-        let unit = self.doubt(members, &scores).max(widening).max(1.0);
+        let unit = self.doubt(members, &scores).max(widening(members.len()));
         let mut sorted = scores.clone();
         sorted.sort_by(f64::total_cmp);
         let usual = sorted[(members.len() - 1) / 2];
