@@ -14,7 +14,7 @@ use crate::run::manifest::Manifest;
 use crate::spsa::monna::job::{JudgingJob, Subject};
 use crate::spsa::monna::momenta::{Deviation, Momenta, Space};
 use crate::spsa::monna::opinion::{self, Opinions};
-use crate::spsa::monna::reach::Vote;
+use crate::spsa::monna::reach::{Objection, Vote};
 use crate::spsa::row_parts::Part;
 use crate::spsa::update::PageChange;
 
@@ -23,6 +23,7 @@ use crate::spsa::update::PageChange;
 pub(super) struct Judge {
     momenta: Momenta,
     opinions: Opinions,
+    objection: Objection,
     /// The length of its probes, where each slot's direction has the length 1.
     width: f64,
 }
@@ -32,6 +33,7 @@ impl Judge {
         Judge {
             momenta: Momenta::new(manifest.basis(), parameters),
             opinions: Opinions::default(),
+            objection: Objection::default(),
             width: manifest.probe_width().epsilon(),
         }
     }
@@ -92,7 +94,7 @@ impl Learner {
             if middle.is_finite() {
                 let probed = self.probe_momenta(job, &judge, &loss, middle);
                 opinion::remember(&mut judge.opinions, &probed);
-                vote = self.vote(&job.taken_back, &loss, middle);
+                vote = self.vote(&mut judge.objection, &job.taken_back, &loss, middle);
             }
         }
         let opinions = Opinions { vote, ..judge.opinions.clone() };
@@ -108,12 +110,19 @@ impl Learner {
         if is_worse { Vote::All } else { Vote::Nothing }
     }
 
-    fn vote(&mut self, changes: &[PageChange], loss: &Loss, middle: f64) -> Vote {
+    fn vote(
+        &mut self,
+        objection: &mut Objection,
+        changes: &[PageChange],
+        loss: &Loss,
+        middle: f64,
+    ) -> Vote {
         if changes.is_empty() {
+            *objection = Objection::default();
             return Vote::Nothing;
         }
         let half = self.loss_after(changes.iter().map(PageChange::halved).collect(), loss);
-        Vote::by_losses([middle, half, self.loss_after(changes.to_vec(), loss)])
+        objection.vote([middle, half, self.loss_after(changes.to_vec(), loss)])
     }
 
     fn loss_after(&mut self, changes: Vec<PageChange>, loss: &Loss) -> f64 {

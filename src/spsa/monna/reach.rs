@@ -41,7 +41,7 @@ impl Vote {
     }
 
     /// The vote with the lowest of these `losses`, which are in the order of the votes.
-    pub(crate) fn by_losses(losses: [f64; 3]) -> Vote {
+    fn by_losses(losses: [f64; 3]) -> Vote {
         let is_lower = |vote: Vote, than: Vote| losses[vote as usize] < losses[than as usize];
         Vote::EACH
             .into_iter()
@@ -56,6 +56,23 @@ impl Vote {
 
     pub(crate) fn share(self) -> f64 {
         f64::from(self as u8) / 2.0
+    }
+}
+
+/// What a judge has measured against taking back: the sums of its losses, in the order of the votes.
+///
+/// A vote has few rows, and is repeated in each height. If each began anew, chance would win one.
+#[derive(Default)]
+pub(crate) struct Objection([f64; 3]);
+
+impl Objection {
+    /// The vote after these further `losses`. One for taking back ends the objection.
+    pub(crate) fn vote(&mut self, losses: [f64; 3]) -> Vote {
+        let sums = std::array::from_fn(|vote| self.0[vote] + losses[vote]);
+        let vote = Vote::by_losses(sums);
+        let stands = vote == Vote::Nothing && sums.iter().all(|sum| sum.is_finite());
+        *self = if stands { Objection(sums) } else { Objection::default() };
+        vote
     }
 }
 
@@ -78,6 +95,16 @@ mod tests {
         ] {
             assert_eq!(Vote::by_losses(losses), vote, "{losses:?}");
         }
+    }
+
+    #[test]
+    fn a_lucky_measurement_does_not_outweigh_earlier_ones() {
+        let mut objection = Objection::default();
+        let (against, lucky) = ([1.0, 1.2, 1.5], [1.0, 0.9, 0.8]);
+        let votes = [against, lucky, lucky, lucky, lucky].map(|losses| objection.vote(losses));
+        assert_eq!(votes, [Vote::Nothing, Vote::Nothing, Vote::Nothing, Vote::All, Vote::All]);
+        assert_eq!(objection.vote([1.0, f64::NAN, f64::INFINITY]), Vote::Nothing);
+        assert_eq!(objection.vote(lucky), Vote::All);
     }
 
     #[test]
