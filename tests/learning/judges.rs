@@ -3,7 +3,7 @@
 
 use rumormill::base::id::Round;
 use rumormill::base::time::Time;
-use rumormill::run::manifest::Parts;
+use rumormill::run::manifest::{Parts, Width};
 use rumormill_node::LocalPlan;
 use rumormill_simulator::network::Action;
 
@@ -59,6 +59,25 @@ fn honest_members_keep_their_weight_and_a_framed_one_keeps_half() {
         assert!(weights.iter().all(|weight| *weight > least - 0.1), "{flags}: {weights:?}");
         assert!(100 * left_out <= honest as u64 * ROUNDS, "{flags}: {left_out}");
     }
+}
+
+#[test]
+#[ignore = "longer: takes a few seconds"]
+fn lying_judges_cut_nobody_while_they_are_half_of_the_senders() {
+    let mut plan = short_records("--nodes 7 --faulty 2:drift:1");
+    plan.abstaining = (2..5).collect();
+    let members = outcome(&plan).members;
+    assert!(members[..2].iter().all(|member| member.rounds_left_out == 0), "{members:?}");
+}
+
+#[test]
+#[ignore = "longer: takes a few seconds"]
+fn with_wide_probes_judges_leave_out_a_liar_and_no_honest_member() {
+    let mut plan = short_records("--nodes 7 --faulty 2:ascent");
+    plan.prepared.manifest.spsa.as_mut().unwrap().width = Width(-5);
+    let rounds = left_out(&finished(&plan, |_| ()));
+    println!("{rounds:?}");
+    assert!(rounds[..5] == [0; 5] && rounds[5..].iter().all(|it| *it > ROUNDS / 2), "{rounds:?}");
 }
 
 #[test]

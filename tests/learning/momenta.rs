@@ -7,6 +7,7 @@ use rumormill::base::time::Time;
 use rumormill::fault::own::{Knowledge, OwnAttack};
 use rumormill::protocol::Test;
 use rumormill::run::attendance::MemberAttendance;
+use rumormill::run::manifest::Parts;
 use rumormill_node::LocalPlan;
 use rumormill_node::study::simulated::{self, Network, network};
 use rumormill_node::verdict::outcome::Outcome;
@@ -38,7 +39,8 @@ fn attendance(network: &Network, member: u16) -> MemberAttendance {
 fn liars_that_undo_the_progress_cost_little_with_the_bound() {
     let mut plan = plan(&format!("{SEVEN} --shards iid --faulty 2:credit"));
     let judged = outcome(&plan);
-    plan.prepared.manifest.subspace.overrides.parts.bound = false;
+    let parts = Parts { bound: false, panels: false, ..Parts::default() };
+    plan.prepared.manifest.subspace.overrides.parts = parts;
     let free = outcome(&plan);
     assert!(judged.score > 0.92 && free.score < 0.87, "{} {}", judged.score, free.score);
     for (node, member) in judged.members.iter().enumerate() {

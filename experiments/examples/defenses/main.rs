@@ -44,6 +44,7 @@ enum Defense {
     Default,
     NoCosines,
     NoBound,
+    NoPanels,
     NoSlope,
     NoTakingBack,
     /// Only the scaling of records to the median length
@@ -63,6 +64,7 @@ impl Defense {
             Defense::Default | Defense::Paper => {}
             Defense::NoCosines => overrides.parts.cosines = false,
             Defense::NoBound => overrides.parts.bound = false,
+            Defense::NoPanels => overrides.parts.panels = false,
             Defense::NoSlope => overrides.parts.slope = false,
             Defense::NoTakingBack => overrides.parts.reach = false,
             Defense::Clipping | Defense::None => {

@@ -91,7 +91,7 @@ impl Scale {
     pub(crate) fn doubt(&self, score: f64) -> Option<String> {
         (self.learned(score) <= self.learned_min).then(|| {
             format!(
-                "The clean run has learned too little to tell: it has {}, against {} without learning. Try more --rounds, or another --model.",
+                "The clean run has learned too little to tell: it has {}, against {} without learning. Try a longer run, or another --model.",
                 self.measure.text(score),
                 self.measure.text(self.floor)
             )

@@ -34,9 +34,12 @@ pub struct Parts {
     /// The slope along a momentum.
     #[default(true)]
     pub slope: bool,
-    /// The bound on its distance from its neighbors, with the panels of records.
+    /// The bound on its distance from its neighbors.
     #[default(true)]
     pub bound: bool,
+    /// The panels in which records judge each other.
+    #[default(true)]
+    pub panels: bool,
     /// Taking back earlier records.
     #[default(true)]
     pub reach: bool,

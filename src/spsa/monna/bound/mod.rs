@@ -27,6 +27,7 @@ use bincode::{Decode, Encode};
 
 use super::vector::{add, scaled};
 use crate::base::id::Origin;
+use crate::run::manifest::Parts;
 use crate::spsa::median;
 use height::Contribution;
 pub use height::HeightRecords;
@@ -84,7 +85,13 @@ pub struct Momenta {
 
 impl Momenta {
     /// Weighs what some of a roster's `origins` have `sent` in a height. Up to `faulty` of them may lie.
-    pub fn weigh(&self, records: &HeightRecords, origins: usize, faulty: usize) -> Weighing {
+    pub fn weigh(
+        &self,
+        records: &HeightRecords,
+        origins: usize,
+        faulty: usize,
+        parts: Parts,
+    ) -> Weighing {
         let sent = records.contributions();
         let mut next = self.clone();
         next.deviations.resize(origins, Deviation::default());
@@ -98,7 +105,7 @@ impl Momenta {
         // Members that are away cannot outvote anybody.
         let faulty = faulty.min(sent.len().saturating_sub(1) / 2);
         if faulty > 0 {
-            next.add(&sent, faulty);
+            next.add(&sent, faulty, parts);
         }
         let weights = next.cuts.iter().map(|cuts| 1.0 - cuts.bound.max(cuts.judges)).collect();
         let origins = (0..origins as u16).map(Origin);
@@ -107,12 +114,14 @@ impl Momenta {
     }
 
     /// Adds the records of a height. Fewer than half of their members are `faulty`, and at least one.
-    fn add(&mut self, sent: &[&Contribution], faulty: usize) {
+    fn add(&mut self, sent: &[&Contribution], faulty: usize, parts: Parts) {
         let mean = mean(sent);
         let steps = Vec::from_iter(sent.iter().map(|records| self.step(records, &mean)));
         let mut common = scaled(DECAY, &self.common.unpack(mean.len()));
-        self.judge(sent, &steps, &common, faulty);
-        self.bound(sent, steps, faulty);
+        if parts.panels {
+            self.judge(sent, &steps, &common, faulty);
+        }
+        self.bound(sent, steps, faulty, parts);
         add(&mut common, median(sent.iter().map(|records| records.size())), &mean);
         self.common = Packed::new(&common);
     }
@@ -144,7 +153,7 @@ impl Momenta {
     }
 
     /// Takes the members' steps, as far as the bound has let their records count, and sets it anew.
-    fn bound(&mut self, sent: &[&Contribution], steps: Vec<Step>, faulty: usize) {
+    fn bound(&mut self, sent: &[&Contribution], steps: Vec<Step>, faulty: usize, parts: Parts) {
         let momentum = |(records, step): (&&Contribution, Step)| {
             let origin = records.origin.index();
             let mut vector = step.before;
@@ -155,7 +164,7 @@ impl Momenta {
             }
         };
         let momenta = Vec::from_iter(sent.iter().zip(steps).map(momentum));
-        let cuts = spread::cuts(&momenta, faulty);
+        let cuts = if parts.bound { spread::cuts(&momenta, faulty) } else { vec![0.0; sent.len()] };
         for (origin, deviation) in (0..).map(Origin).zip(&mut self.deviations) {
             match sent.iter().position(|records| records.origin == origin) {
                 Some(place) => {

@@ -51,7 +51,7 @@ fn weighings(members: &[Member], heights: u64) -> Vec<Weighing> {
                 sent.add(round, origin, slots.into_iter().zip(values).collect());
             }
         }
-        all.push(all[height as usize].momenta.weigh(&sent, members.len(), 2));
+        all.push(all[height as usize].momenta.weigh(&sent, members.len(), 2, Parts::default()));
     }
     all.split_off(1)
 }
@@ -123,7 +123,7 @@ fn a_pause_gives_a_liar_no_weight_back() {
     }
     // The run may tolerate fewer liars while they are away.
     for faulty in 0..=2 {
-        assert_eq!(momenta.weigh(&sent, 7, faulty).weights[5..], [0.0; 2]);
+        assert_eq!(momenta.weigh(&sent, 7, faulty, Parts::default()).weights[5..], [0.0; 2]);
     }
 }
 
@@ -146,7 +146,7 @@ fn a_new_member_inherits_nothing_of_its_place() {
     for origin in (0..7).map(Origin) {
         sent.add(Round(0), origin, vec![(Slot(0), 1.0)]);
     }
-    assert_eq!(momenta.weigh(&sent, 7, 2).rejected, [Origin(5)]);
+    assert_eq!(momenta.weigh(&sent, 7, 2, Parts::default()).rejected, [Origin(5)]);
 }
 
 #[test]
@@ -176,7 +176,7 @@ proptest! {
                 let values = values.into_iter().map(|(slot, value)| (Slot(slot), value.into()));
                 sent.add(Round(number), origin, values.collect());
             }
-            weighing = weighing.momenta.weigh(&sent, 7, 2);
+            weighing = weighing.momenta.weigh(&sent, 7, 2, Parts::default());
             prop_assert!(weighing.weights.iter().all(|weight| (0.0..=1.0).contains(weight)));
             prop_assert!(weighing.rejected.len() <= 2 && weighing.momenta.is_plausible(7, parameters as u64));
         }

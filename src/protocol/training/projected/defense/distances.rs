@@ -74,7 +74,7 @@ pub(in crate::protocol) fn weigh(
     if let Some(senders) = &settings.projected().senders {
         before = Arc::new(before.of_only(senders));
     }
-    Some(before.weigh(&sent, settings.roster_len, faulty))
+    Some(before.weigh(&sent, settings.roster_len, faulty, manifest.subspace.overrides.parts))
 }
 
 /// The judgment by the bound and the panels, if the momenta fit.

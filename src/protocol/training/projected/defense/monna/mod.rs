@@ -59,9 +59,7 @@ impl Defense for Monna {
                 outcome.rejected.push(member);
             }
         }
-        if height.manifest.subspace.overrides.parts.bound
-            && let Some(bound) = distances::weigh(height, clipped)
-        {
+        if let Some(bound) = distances::weigh(height, clipped) {
             for (weight, most) in outcome.weights.iter_mut().zip(bound.weights) {
                 *weight = weight.min(most);
             }
