@@ -11,7 +11,7 @@
 //!
 //! The best walk is about the same for one member and for many, in short runs and in long ones. It is a part of the
 //! loss's [radius](super::curvature). So the learning rate follows from that part, and members only raise it if
-//! the model has clearly come farther than by chance.
+//! the model has clearly come farther than by chance, and than liars could push it unseen.
 
 use super::size::{ROUND_S, RoundPlan};
 use crate::run::manifest::{Costly, Manifest, Spsa};
@@ -232,8 +232,8 @@ pub struct Progress {
     pub directions: usize,
     /// The sum of the updates' squared lengths.
     pub squares: f64,
-    /// The model's distance from the base model, per parameter.
-    pub distance: f64,
+    /// The model's distance from the base model, per parameter. `None` if liars could have feigned it.
+    pub distance: Option<f64>,
     /// The number of parameters on which that was measured.
     pub parameters: usize,
 }
@@ -247,7 +247,8 @@ pub fn learning_rate(manifest: &Manifest, progress: Progress) -> Option<f64> {
     // The part of an update's square that lies along the gradient.
     let known = (directions as f64 / parameters).min(1.0);
     let by_chance = squares * (1.0 - known) * (1.0 + DEVIATIONS * (2.0 / parameters).sqrt());
-    let exact_distance = ((distance.powi(2) - by_chance).max(0.0) / known).sqrt();
+    let beyond_chance = distance.map_or(0.0, |distance| (distance.powi(2) - by_chance).max(0.0));
+    let exact_distance = (beyond_chance / known).sqrt();
     let walk = first_walk.max(WALK_OF_DISTANCE * exact_distance);
     let horizon = rounds.map_or(planned_rounds, |rounds| horizon(manifest, closed, rounds));
     Some(walk * (directions as f64 / horizon).sqrt())
@@ -328,7 +329,7 @@ mod tests {
             rounds: Some(rest.rounds),
             directions,
             squares: 0.0,
-            distance: 0.0,
+            distance: None,
             parameters: 10_000,
         };
         let proposed = learning_rate(&rest.going_on_from(&past), progress).unwrap();

@@ -11,7 +11,7 @@ use rumormill_node::prepare::prepared::Prepared;
 use rumormill_node::study::simulated::{network, network_with};
 use rumormill_simulator::network::Action;
 
-use super::spsa::{accuracy, plan};
+use super::spsa::{accuracy, finished, plan};
 use crate::library::Regression;
 
 const ROW_S: f64 = 0.01;
@@ -53,6 +53,24 @@ fn each_member_uses_the_runs_time_and_more_members_learn_more() {
         assert!(ended.busy > 0.85, "{ended:?}");
     }
     assert!(two.loss < 0.1 && eight.loss < 0.7 * two.loss, "{two:?} {eight:?}");
+}
+
+/// The factor by which these members raise a learning rate that is far too low.
+fn raised(members: usize) -> f64 {
+    let mut plan = plan(&format!("--nodes {members} --family complete --model mlp:32 --seed 1"));
+    plan.prepared.pretend_cost(CallCost { call_s: 0.0, row_s: 0.004 }, SECONDS).unwrap();
+    let manifest = &mut plan.prepared.manifest;
+    let first = manifest.first_learning_rate() / 16.0;
+    manifest.set_first_learning_rate(first);
+    manifest.time_limit_ms = 0;
+    manifest.rounds = manifest.costly().unwrap().rounds.into();
+    finished(&plan, |_| ()).protocol(0).learning_rate() / first
+}
+
+#[test]
+fn distance_raises_the_learning_rate_only_if_no_unseen_liar_could_feign_it() {
+    let [without_liars, with_few_probes] = [3, 7].map(raised);
+    assert!(without_liars > 1.5 && with_few_probes < 1.1, "{without_liars} {with_few_probes}");
 }
 
 /// A model that notes the rows on which it is probed.

@@ -76,7 +76,6 @@ fn with_wide_probes_judges_leave_out_a_liar_and_no_honest_member() {
     let mut plan = short_records("--nodes 7 --faulty 2:ascent");
     plan.prepared.manifest.spsa.as_mut().unwrap().width = Width(-5);
     let rounds = left_out(&finished(&plan, |_| ()));
-    println!("{rounds:?}");
     assert!(rounds[..5] == [0; 5] && rounds[5..].iter().all(|it| *it > ROUNDS / 2), "{rounds:?}");
 }
 

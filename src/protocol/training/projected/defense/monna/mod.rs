@@ -22,6 +22,7 @@ use crate::sparse::finding::Finding;
 use crate::spsa::monna::circle::SUBJECTS_MAX;
 use crate::spsa::monna::reach::VOTE_LEN;
 use judge::Judge;
+pub(in crate::protocol) use scoring::has_judges;
 
 #[derive(Debug)]
 pub(in crate::protocol) struct Monna;

@@ -25,7 +25,7 @@ fn probes_per_parameter(manifest: &Manifest, settings: &HeightSettings) -> f32 {
 
 /// Whether judges probe in a height. With more probes than parameters, the records themselves show
 /// the bound and its panels all that a judge could find, and lying judges could only add harm.
-pub(super) fn has_judges(manifest: &Manifest, settings: &HeightSettings) -> bool {
+pub(in crate::protocol) fn has_judges(manifest: &Manifest, settings: &HeightSettings) -> bool {
     let has_bound = manifest.momentum_len(settings.roster_len).is_some();
     manifest.faulty_of(settings.roster_len) > 0
         && (!has_bound || probes_per_parameter(manifest, settings) < 1.0)

@@ -14,6 +14,7 @@ use crate::protocol::agreed::projected::EstimatorSettings;
 use crate::protocol::rules::Shape;
 use crate::protocol::run::Run;
 use crate::protocol::run_state::state::RunState;
+use crate::protocol::training::projected::defense::monna::has_judges;
 use crate::protocol::training::projected::estimator::interface::{
     Estimator, Plan, Planning, Survey, Updater,
 };
@@ -109,12 +110,15 @@ impl Estimator for Spsa {
         // A run with a time limit learns its length from the first reports.
         let is_known = manifest.time_limit_ms == 0 || stopping.elapsed_s() > 0.0;
         let plan = survey.settings.map(|settings| settings.projected().spsa().plan);
+        // With few probes, no test sees a push along which the loss is flat. It would pass for
+        // progress, and each higher rate would make it stronger.
+        let sees_pushes = survey.settings.is_some_and(|settings| !has_judges(manifest, settings));
         let progress = Progress {
             closed: survey.closed,
             rounds: is_known.then_some(stopping.schedule(manifest).rounds),
             directions: plan.map_or(slots, |plan| plan.table.directions()),
             squares: survey.lengths.squares,
-            distance: distance.rms,
+            distance: sees_pushes.then_some(distance.rms),
             parameters: distance.parameters,
         };
         costly::learning_rate(manifest, progress).map(|rate| rate / survey.learning_rate)
