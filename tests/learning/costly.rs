@@ -7,11 +7,12 @@ use rumormill::base::time::Time;
 use rumormill::model::objective::{Evaluation, Objective, Scratch, Split, TensorSpec};
 use rumormill::model::params::{End, State};
 use rumormill::spsa::costly::CallCost;
+use rumormill_node::LocalPlan;
 use rumormill_node::prepare::prepared::Prepared;
-use rumormill_node::study::simulated::{network, network_with};
+use rumormill_node::study::simulated::{Network, network, network_with};
 use rumormill_simulator::network::Action;
 
-use super::spsa::{accuracy, finished, plan};
+use super::spsa::{accuracy, plan};
 use crate::library::Regression;
 
 const ROW_S: f64 = 0.01;
@@ -27,19 +28,29 @@ struct Ended {
     busy: f64,
 }
 
-fn run(members: usize) -> Ended {
+fn regression(members: usize) -> LocalPlan {
     let mut plan = plan(&format!("--nodes {members} --family complete --model softmax --rounds 8"));
     let founders = plan.prepared.manifest.founders.clone();
     plan.prepared = Prepared::of_loss(Regression::new(), founders, 1).unwrap();
     plan.prepared.pretend_cost(CallCost { call_s: 0.0, row_s: ROW_S }, SECONDS).unwrap();
+    plan
+}
+
+/// The network after a run whose rows take `ROW_S` each.
+fn finished(plan: &LocalPlan) -> Network {
     let pass_s = ROW_S * f64::from(plan.prepared.manifest.batch / 4);
-    let mut network = network_with(&plan, |network| {
+    let mut network = network_with(plan, |network| {
         for node in &mut network.nodes {
             node.pass_time = Time::from_secs_f64(pass_s);
         }
     })
     .unwrap();
     assert!(network.run(Time::from_millis(3_600_000)), "{}", network.protocol(0).missing());
+    network
+}
+
+fn run(members: usize) -> Ended {
+    let network = finished(&regression(members));
     let seconds = network.now.as_secs_f64();
     let busy = network.nodes[0].worked.as_secs_f64() / seconds;
     Ended { loss: -accuracy(&network), seconds, busy }
@@ -57,20 +68,19 @@ fn each_member_uses_the_runs_time_and_more_members_learn_more() {
 
 /// The factor by which these members raise a learning rate that is far too low.
 fn raised(members: usize) -> f64 {
-    let mut plan = plan(&format!("--nodes {members} --family complete --model mlp:32 --seed 1"));
-    plan.prepared.pretend_cost(CallCost { call_s: 0.0, row_s: 0.004 }, SECONDS).unwrap();
+    let mut plan = regression(members);
     let manifest = &mut plan.prepared.manifest;
+    // The defense takes this for a large model with few probes.
+    manifest.subspace.parameters = 1 << 16;
     let first = manifest.first_learning_rate() / 16.0;
     manifest.set_first_learning_rate(first);
-    manifest.time_limit_ms = 0;
-    manifest.rounds = manifest.costly().unwrap().rounds.into();
-    finished(&plan, |_| ()).protocol(0).learning_rate() / first
+    finished(&plan).protocol(0).learning_rate() / first
 }
 
 #[test]
 fn distance_raises_the_learning_rate_only_if_no_unseen_liar_could_feign_it() {
     let [without_liars, with_few_probes] = [3, 7].map(raised);
-    assert!(without_liars > 1.5 && with_few_probes < 1.1, "{without_liars} {with_few_probes}");
+    assert!(without_liars > 3.0 && with_few_probes < 1.5, "{without_liars} {with_few_probes}");
 }
 
 /// A model that notes the rows on which it is probed.

@@ -13,7 +13,7 @@ use std::cmp::Reverse;
 pub(crate) const VOTE_LEN: usize = 1;
 
 /// Only a member with at most this weight can lose earlier records. An honest one often has somewhat
-/// less than all. Its records must stay, since lying judges win a close vote sooner or later.
+/// less than all. Its records must stay, since lying judges can win a close vote.
 const WEIGHT_MAX: f32 = 0.25;
 
 /// The weight that is proposed for the earlier records of a member with this `weight`.
