@@ -100,7 +100,8 @@ mod tests {
     #[test]
     fn a_lucky_measurement_does_not_outweigh_earlier_ones() {
         let mut objection = Objection::default();
-        let (against, lucky) = ([1.0, 1.2, 1.5], [1.0, 0.9, 0.8]);
+        let against = [1.0, 1.2, 1.5];
+        let lucky = [1.0, 0.9, 0.8];
         let votes = [against, lucky, lucky, lucky, lucky].map(|losses| objection.vote(losses));
         assert_eq!(votes, [Vote::Nothing, Vote::Nothing, Vote::Nothing, Vote::All, Vote::All]);
         assert_eq!(objection.vote([1.0, f64::NAN, f64::INFINITY]), Vote::Nothing);
