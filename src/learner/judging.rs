@@ -14,7 +14,7 @@ use crate::run::manifest::Manifest;
 use crate::spsa::monna::job::{JudgingJob, Subject};
 use crate::spsa::monna::momenta::{Deviation, Momenta, Space};
 use crate::spsa::monna::opinion::{self, Opinions};
-use crate::spsa::monna::reach::{Objection, Vote};
+use crate::spsa::monna::reach::{Losses, Objection, SPANS, Vote};
 use crate::spsa::row_parts::Part;
 use crate::spsa::update::PageChange;
 
@@ -88,13 +88,13 @@ impl Learner {
         let Some(mut judge) = self.judge.take() else { return Opinions::default() };
         judge.momenta.add(&job.subjects, &job.heights);
         judge.opinions.of.retain(|member, _| job.subjects.iter().any(|it| it.member == *member));
-        let mut vote = Vote::Nothing;
+        let mut vote = Vote::NOTHING;
         if let Some(loss) = self.judged_rows(job) {
             let middle = self.loss(&loss);
             if middle.is_finite() {
                 let probed = self.probe_momenta(job, &judge, &loss, middle);
                 opinion::remember(&mut judge.opinions, &probed);
-                vote = self.vote(&mut judge.objection, &job.taken_back, &loss, middle);
+                vote = self.vote(&mut judge.objection, job, &loss, middle);
             }
         }
         let opinions = Opinions { vote, ..judge.opinions.clone() };
@@ -104,33 +104,34 @@ impl Learner {
 
     /// The vote that harms most, as a lying judge would cast it.
     pub(crate) fn worst_vote(&mut self, job: &JudgingJob) -> Vote {
-        let Some(loss) = self.judged_rows(job) else { return Vote::Nothing };
+        let Some(loss) = self.judged_rows(job) else { return Vote::NOTHING };
         let middle = self.loss(&loss);
-        let is_worse = self.loss_after(job.taken_back.clone(), &loss) > middle;
-        if is_worse { Vote::All } else { Vote::Nothing }
+        Vote::by_losses(self.losses_without(job, &loss, middle).map(|loss| -loss))
     }
 
     fn vote(
         &mut self,
         objection: &mut Objection,
-        changes: &[PageChange],
+        job: &JudgingJob,
         loss: &Loss,
         middle: f64,
     ) -> Vote {
-        if changes.is_empty() {
+        if job.taken_back.iter().all(Vec::is_empty) {
             *objection = Objection::default();
-            return Vote::Nothing;
+            return Vote::NOTHING;
         }
-        let half = self.loss_after(changes.iter().map(PageChange::halved).collect(), loss);
-        objection.vote([middle, half, self.loss_after(changes.to_vec(), loss)])
+        objection.vote(self.losses_without(job, loss, middle))
     }
 
-    fn loss_after(&mut self, changes: Vec<PageChange>, loss: &Loss) -> f64 {
-        let changes = Change::all(changes);
-        self.apply(&changes);
-        let after = self.loss(loss);
-        self.apply(&inverse(&changes));
-        after
+    /// The loss that each vote would leave. `middle` is the one at the model.
+    fn losses_without(&mut self, job: &JudgingJob, loss: &Loss, middle: f64) -> Losses {
+        let mut losses = [middle; SPANS + 1];
+        for (span, changes) in job.taken_back.iter().enumerate() {
+            self.apply(&Change::all(changes.clone()));
+            losses[span + 1] = if changes.is_empty() { losses[span] } else { self.loss(loss) };
+        }
+        self.apply(&inverse(&Change::all(job.taken_back.concat())));
+        losses
     }
 
     /// How much the loss falls by a step along the deviation of each subject that has new records,

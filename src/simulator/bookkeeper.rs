@@ -11,7 +11,7 @@ use rumormill::sparse::codec::record_len;
 use rumormill::sparse::job::{Job, Trained};
 use rumormill::spsa::monna::job::JudgingJob;
 use rumormill::spsa::monna::opinion::{Opinion, Opinions};
-use rumormill::spsa::monna::reach::Vote;
+use rumormill::spsa::monna::reach::{SPANS, Vote};
 use rumormill::spsa::update::PageChange;
 use rumormill::subspace::job::{Assignment, Trail};
 use rumormill::subspace::learning_rate::Distance;
@@ -117,7 +117,7 @@ impl Trainer for Bookkeeper {
         let mut rng = KeyedRng::from_seed("rumormill v24 bookkeeper", job.secret, 0);
         let mut opinion = || Opinion(rng.symmetric(4.0));
         let of = job.subjects.iter().map(|subject| (subject.member, opinion())).collect();
-        Opinions { of, vote: [Vote::Nothing, Vote::Half, Vote::All][rng.index(3) as usize] }
+        Opinions { of, vote: Vote::from_byte(rng.index(SPANS as u32 + 1) as u8) }
     }
 
     fn train(&mut self, node: usize, job: &Job) -> Trained {

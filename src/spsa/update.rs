@@ -97,14 +97,6 @@ impl PageChange {
         Update { page, from: Arc::clone(&self.from), to: Arc::clone(&self.to) }
     }
 
-    /// The change that goes half as far.
-    pub fn halved(&self) -> PageChange {
-        let at = |page: &[i64], slot: usize| page.get(slot).copied().unwrap_or(0);
-        let slots = 0..self.from.len().max(self.to.len());
-        let to = slots.map(|slot| at(&self.from, slot).midpoint(at(&self.to, slot))).collect();
-        PageChange { from: Arc::clone(&self.from), to, ..*self }
-    }
-
     /// The change that undoes this one.
     pub fn inverse(&self) -> PageChange {
         PageChange { from: Arc::clone(&self.to), to: Arc::clone(&self.from), ..*self }

@@ -63,10 +63,8 @@ impl TakenBack {
 #[derive(Clone, Debug, PartialEq, Encode, Decode)]
 pub(in crate::protocol) struct Reweighing {
     pub rounds: std::ops::Range<u64>,
-    /// The weight towards which each origin's falls. One that is missing keeps its own.
+    /// The highest weight of each origin. One that is missing keeps its own.
     pub limits: ByOrigin,
-    /// The part of the way that they fall.
-    pub share: f64,
 }
 
 impl Reweighing {
@@ -75,8 +73,7 @@ impl Reweighing {
         for (limit, group) in &self.limits.0 {
             for origin in group {
                 if let Some(weight) = weights.get_mut(origin.index()) {
-                    let cut = self.share * (*weight - limit);
-                    *weight -= cut.max(0.0).min(*weight);
+                    *weight = weight.min(limit.max(0.0));
                 }
             }
         }

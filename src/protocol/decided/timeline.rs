@@ -107,8 +107,7 @@ mod tests {
 
     #[test]
     fn a_rollback_undoes_the_reweighings_since_its_model_and_no_others() {
-        let reweighing =
-            |rounds| Reweighing { rounds, limits: ByOrigin::of(&[0.0], 1.0), share: 1.0 };
+        let reweighing = |rounds| Reweighing { rounds, limits: ByOrigin::of(&[0.0], 1.0) };
         let timeline = Timeline {
             momentum: None,
             taken_back: vec![TakenBack { at: 8, to: 4, resumes: 10 }],

@@ -4,6 +4,7 @@ use std::ops::Range;
 use std::sync::Arc;
 
 use super::opinion::Opinion;
+use super::reach::SPANS;
 use crate::base::id::{NodeId, Round, Slot};
 use crate::base::time::Time;
 use crate::spsa::update::PageChange;
@@ -27,8 +28,8 @@ pub struct JudgingJob {
     pub subjects: Vec<Subject>,
     /// Their records in the heights that were certified since the last job, from the oldest on.
     pub heights: Vec<Vec<MemberHeight>>,
-    /// The changes that it [votes](super::reach) on. Empty if there is nothing to take back.
-    pub taken_back: Vec<PageChange>,
+    /// The changes that it [votes](super::reach) on, in each span from the newest on.
+    pub taken_back: [Vec<PageChange>; SPANS],
     /// The number of rows of each loss.
     pub rows: u32,
     /// Whether each probe has both sides. Otherwise all share the loss at the model, which leaves
@@ -42,11 +43,12 @@ pub struct JudgingJob {
 }
 
 impl JudgingJob {
-    /// The number of its forward passes: one at the model, one for each side of a probe, and two for
-    /// its vote.
+    /// The number of its forward passes: one at the model, one for each side of a probe, and one for
+    /// each span in which it could take something back.
     pub fn losses(&self) -> usize {
         let sides = if self.is_two_sided { 2 } else { 1 };
-        1 + sides * self.subjects.len() + 2 * usize::from(!self.taken_back.is_empty())
+        let spans = self.taken_back.iter().filter(|changes| !changes.is_empty()).count();
+        1 + sides * self.subjects.len() + spans
     }
 }
 

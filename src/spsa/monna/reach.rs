@@ -2,10 +2,10 @@
 //!
 //! A liar is found some heights after it has begun, and few probes cannot learn back what was lost.
 //! So once its weight is very low, that can apply to its last records, too. But the others may already
-//! have answered its push, and the model would then overshoot without it. So judges measure the loss
-//! without those records, and vote.
-//! [`Manifest::reweighed_heights`](crate::run::manifest::Manifest::reweighed_heights) says
-//! how far that reaches back.
+//! have answered a long push, and the model would then overshoot without it. And a liar may have
+//! helped before it turned. So judges measure the loss without its newest records, and then without
+//! older ones too, and vote on how far to go back.
+//! [`Manifest::reweighed_heights`](crate::run::manifest::Manifest::reweighed_heights) is the limit.
 
 use std::cmp::Reverse;
 
@@ -21,31 +21,42 @@ pub(crate) fn proposed(weight: f32) -> f64 {
     if weight <= WEIGHT_MAX { weight.into() } else { 1.0 }
 }
 
-/// How much of a proposal a judge would take back.
+/// The number of spans into which a proposal's heights are divided. Each costs a judge one loss.
+pub const SPANS: usize = 4;
+
+/// A judge's losses at the model, and after taking back each further span.
+pub(crate) type Losses = [f64; SPANS + 1];
+
+/// The number of spans that a judge would take back, from the newest on.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Vote {
-    /// Nothing. A judge that has not measured says this, too.
-    #[default]
-    Nothing = 0,
-    /// Half of it.
-    Half = 1,
-    /// All of it.
-    All = 2,
-}
+pub struct Vote(u8);
 
 impl Vote {
-    const EACH: [Vote; 3] = [Vote::Nothing, Vote::Half, Vote::All];
+    /// A judge that has not measured says this, too.
+    pub const NOTHING: Vote = Vote(0);
 
-    pub(crate) fn from_byte(byte: u8) -> Vote {
-        Vote::EACH.get(usize::from(byte)).copied().unwrap_or_default()
+    /// The whole proposal.
+    pub const ALL: Vote = Vote(SPANS as u8);
+
+    /// Every vote, from the least on.
+    pub fn each() -> impl Iterator<Item = Vote> {
+        (0..=SPANS as u8).map(Vote)
     }
 
-    /// The vote with the lowest of these `losses`, which are in the order of the votes.
-    fn by_losses(losses: [f64; 3]) -> Vote {
-        let is_lower = |vote: Vote, than: Vote| losses[vote as usize] < losses[than as usize];
-        Vote::EACH
-            .into_iter()
-            .fold(Vote::Nothing, |best, vote| if is_lower(vote, best) { vote } else { best })
+    /// The vote in a report. A byte that is none takes nothing back.
+    pub fn from_byte(byte: u8) -> Vote {
+        if usize::from(byte) <= SPANS { Vote(byte) } else { Vote::NOTHING }
+    }
+
+    pub(crate) fn to_byte(self) -> u8 {
+        self.0
+    }
+
+    /// The least vote with the lowest of these `losses`.
+    pub(crate) fn by_losses(losses: Losses) -> Vote {
+        let loss = |vote: Vote| losses[usize::from(vote.0)];
+        let better = |best, vote| if loss(vote) < loss(best) { vote } else { best };
+        Vote::each().fold(Vote::NOTHING, better)
     }
 
     /// The most that more than half of these `votes` would take back, and more than may be `faulty`.
@@ -54,23 +65,24 @@ impl Vote {
         votes.get(faulty.max(votes.len() / 2)).copied().unwrap_or_default()
     }
 
-    pub(crate) fn share(self) -> f64 {
-        f64::from(self as u8) / 2.0
+    /// The number of heights that it takes back, if the proposal has this `reach`.
+    pub(crate) fn heights(self, reach: u64) -> u64 {
+        (reach * u64::from(self.0)).div_ceil(SPANS as u64)
     }
 }
 
-/// What a judge has measured against taking back: the sums of its losses, in the order of the votes.
+/// What a judge has measured against taking back: the sums of its losses.
 ///
 /// A vote has few rows, and is repeated in each height. If each began anew, chance would win one.
 #[derive(Default)]
-pub(crate) struct Objection([f64; 3]);
+pub(crate) struct Objection(Losses);
 
 impl Objection {
     /// The vote after these further `losses`. One for taking back ends the objection.
-    pub(crate) fn vote(&mut self, losses: [f64; 3]) -> Vote {
+    pub(crate) fn vote(&mut self, losses: Losses) -> Vote {
         let sums = std::array::from_fn(|vote| self.0[vote] + losses[vote]);
         let vote = Vote::by_losses(sums);
-        let stands = vote == Vote::Nothing && sums.iter().all(|sum| sum.is_finite());
+        let stands = vote == Vote::NOTHING && sums.iter().all(|sum| sum.is_finite());
         *self = if stands { Objection(sums) } else { Objection::default() };
         vote
     }
@@ -87,41 +99,50 @@ mod tests {
 
     #[test]
     fn a_judge_takes_back_only_what_lowers_its_loss() {
-        for (losses, vote) in [
-            ([1.0, 0.9, 0.8], Vote::All),
-            ([1.0, 0.9, 1.2], Vote::Half),
-            ([1.0, 1.0, 1.0], Vote::Nothing),
-            ([1.0, f64::NAN, f64::INFINITY], Vote::Nothing),
+        for (losses, spans) in [
+            ([1.0, 0.9, 0.8, 0.7, 0.6], 4),
+            ([1.0, 1.1, 0.9, 0.9, 1.2], 2),
+            ([1.0; 5], 0),
+            ([1.0, f64::NAN, f64::INFINITY, 1.0, 1.0], 0),
         ] {
-            assert_eq!(Vote::by_losses(losses), vote, "{losses:?}");
+            assert_eq!(Vote::by_losses(losses), Vote(spans), "{losses:?}");
         }
     }
 
     #[test]
     fn a_lucky_measurement_does_not_outweigh_earlier_ones() {
         let mut objection = Objection::default();
-        let against = [1.0, 1.2, 1.5];
-        let lucky = [1.0, 0.9, 0.8];
+        let against = [1.0, 1.5, 1.5, 1.5, 1.5];
+        let lucky = [1.0, 0.9, 0.8, 0.8, 0.8];
         let votes = [against, lucky, lucky, lucky, lucky].map(|losses| objection.vote(losses));
-        assert_eq!(votes, [Vote::Nothing, Vote::Nothing, Vote::Nothing, Vote::All, Vote::All]);
-        assert_eq!(objection.vote([1.0, f64::NAN, f64::INFINITY]), Vote::Nothing);
-        assert_eq!(objection.vote(lucky), Vote::All);
+        assert_eq!(votes, [0, 0, 0, 2, 2].map(Vote));
+        assert_eq!(objection.vote([1.0, f64::NAN, f64::INFINITY, 2.0, 2.0]), Vote::NOTHING);
+        assert_eq!(objection.vote(lucky), Vote(2));
+    }
+
+    #[test]
+    fn the_last_vote_takes_back_all_heights_and_the_first_none() {
+        let heights = |reach| Vote::each().map(|vote| vote.heights(reach)).collect::<Vec<_>>();
+        assert_eq!(heights(12), [0, 3, 6, 9, 12]);
+        assert_eq!(heights(2), [0, 1, 1, 2, 2]);
+    }
+
+    fn of_most(bytes: &[u8], faulty: usize) -> Vote {
+        Vote::of_most(bytes.iter().copied().map(Vote::from_byte).collect(), faulty)
     }
 
     #[test]
     fn half_of_the_votes_take_nothing_back() {
-        let of_most =
-            |bytes: &[u8]| Vote::of_most(bytes.iter().copied().map(Vote::from_byte).collect(), 0);
-        assert_eq!(of_most(&[]), Vote::Nothing);
-        assert_eq!(of_most(&[2, 2, 0, 200]), Vote::Nothing);
-        assert_eq!(of_most(&[2, 2, 1, 0]), Vote::Half);
-        assert_eq!(of_most(&[2, 0, 2]), Vote::All);
+        assert_eq!(of_most(&[], 0), Vote::NOTHING);
+        assert_eq!(of_most(&[2, 2, 0, 200], 0), Vote::NOTHING);
+        assert_eq!(of_most(&[2, 2, 1, 0], 0), Vote(1));
+        assert_eq!(of_most(&[4, 0, 4], 0), Vote(4));
     }
 
     #[test]
     fn liars_alone_take_nothing_back_while_honest_judges_are_away() {
-        assert_eq!(Vote::of_most(vec![Vote::All, Vote::All], 2), Vote::Nothing);
-        assert_eq!(Vote::of_most(vec![Vote::All, Vote::Nothing, Vote::All], 2), Vote::Nothing);
-        assert_eq!(Vote::of_most(vec![Vote::All, Vote::Half, Vote::All], 2), Vote::Half);
+        assert_eq!(of_most(&[4, 4], 2), Vote::NOTHING);
+        assert_eq!(of_most(&[4, 0, 4], 2), Vote::NOTHING);
+        assert_eq!(of_most(&[4, 1, 4], 2), Vote(1));
     }
 }

@@ -1,7 +1,7 @@
 //! This node's part as a judge: its jobs, and the opinions in its reports.
 
 use super::scoring::{circle_of, has_judges};
-use super::taking_back::proposal;
+use super::taking_back::Proposal;
 use crate::base::id::{Origin, Round};
 use crate::base::sample::KeyedRng;
 use crate::base::time::Time;
@@ -68,14 +68,15 @@ impl Examiner for Judge {
                 score: agreed.score(*origin).opinion,
             })
         };
-        let proposal = proposal(&run.rules, deciding.state(), settings);
+        let proposal = Proposal::new(&run.rules, deciding.state(), settings);
+        let spans = |all: Proposal| all.spans(&changes_by(&all.reweighing(Vote::ALL)));
         self.height = settings.height;
-        self.opinions.vote = Vote::Nothing;
+        self.opinions.vote = Vote::NOTHING;
         Some(JudgingJob {
             judge: run.me,
             subjects: origins.iter().filter_map(subject).collect(),
             heights: heights.map(|height| records_of(held, height, &origins)).collect(),
-            taken_back: proposal.as_ref().map(changes_by).unwrap_or_default(),
+            taken_back: proposal.map(spans).unwrap_or_default(),
             rows,
             is_two_sided: manifest.probe_width() > Width::USUAL,
             row_holders: spsa.row_holders.clone(),
@@ -98,8 +99,8 @@ impl Examiner for Judge {
                 deciding.state().roster().id(subject).and_then(|id| self.opinions.of.get(id));
             opinion.map_or(Opinion::NONE, |opinion| opinion.to_byte())
         };
-        let vote = if self.height == settings.height { self.opinions.vote } else { Vote::Nothing };
-        std::iter::once(vote as u8).chain(circle.subjects(me).map(byte)).collect()
+        let vote = if self.height == settings.height { self.opinions.vote } else { Vote::NOTHING };
+        std::iter::once(vote.to_byte()).chain(circle.subjects(me).map(byte)).collect()
     }
 }
 
