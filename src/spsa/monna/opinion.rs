@@ -22,10 +22,6 @@ const SLOPE_MAX: f64 = 6.0;
 /// No opinion is better than this. Otherwise a liar could save up for a late attack.
 const CREDIT_MAX: f32 = 0.3;
 
-/// The quantile of the slopes' absolute deviations that is their unit. For normal slopes, that is
-/// their standard deviation. A third of liars can hardly change it.
-const UNIT_QUANTILE: f64 = 0.7;
-
 /// The scale of a report's bytes.
 const EXPONENT: i32 = 0;
 
@@ -73,9 +69,7 @@ pub(crate) fn remember(opinions: &mut Opinions, slopes: &[(Subject, f64)]) {
         return;
     }
     let usual = median(slopes.iter().map(|(_, slope)| *slope));
-    let mut deviations: Vec<f64> = slopes.iter().map(|(_, slope)| (slope - usual).abs()).collect();
-    deviations.sort_by(f64::total_cmp);
-    let unit = deviations[(UNIT_QUANTILE * deviations.len() as f64) as usize];
+    let unit = unit(slopes.iter().map(|(_, slope)| (slope - usual).abs()).collect());
     // A flat loss tells nothing.
     if !unit.is_normal() {
         return;
@@ -86,6 +80,13 @@ pub(crate) fn remember(opinions: &mut Opinions, slopes: &[(Subject, f64)]) {
         let mean = MEMORY * f64::from(*opinion) + (1.0 - MEMORY) * new;
         *opinion = CREDIT_MAX.min(mean as f32);
     }
+}
+
+/// The unit of slopes that have these absolute `deviations`: the largest one that fewer than a third
+/// of the subjects cannot choose. For normal slopes, that is about their standard deviation.
+fn unit(mut deviations: Vec<f64>) -> f64 {
+    deviations.sort_by(|a, b| b.total_cmp(a));
+    deviations[(deviations.len() - 1) / 3]
 }
 
 #[cfg(test)]
@@ -113,6 +114,16 @@ mod tests {
         assert_eq!(found[1], Opinion::default());
         assert_eq!(found[3], Opinion(CREDIT_MAX));
         assert!(found[4].0 < -3.0, "{found:?}");
+    }
+
+    #[test]
+    fn as_many_liars_as_a_run_tolerates_do_not_widen_the_unit() {
+        for members in 4..=40 {
+            let liars = (members - 1) / 3;
+            let slope = |index| if index < liars { -1e6 } else { index as f64 };
+            let found = opinions(&(0..members).map(slope).collect::<Vec<_>>());
+            assert!(found[0].0 < -3.0, "{members}: {found:?}");
+        }
     }
 
     #[test]
