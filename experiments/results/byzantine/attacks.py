@@ -12,10 +12,10 @@ ATTACKS = """sign-flip foe alie label-flip mimic random clique mirror frame turn
 undertow anchor anchor:0.25 ambush credit pump sway turns scapegoat ballast ascent ascent:0.4 disguise"""
 
 # The files in `liars/`. They need softmax regression on the images that the variable IMAGES names.
-FILES = "exact_ascent steady unlearn two_victims edge trap steer heist swell blur recall"
+FILES = "exact_ascent steady unlearn two_victims edge trap steer heist swell blur recall buzzer tip feedback"
 
 # The number of nodes and of liars, and the flag for their shards.
-SIZES = {"7": (7, 2), "10": (10, 3), "3of16": (16, 3), "5of16": (16, 5), "40": (40, 13), "64": (64, 12)}
+SIZES = {"7": (7, 2), "10": (10, 3), "3of16": (16, 3), "5of16": (16, 5), "40": (40, 13), "10of64": (64, 10), "12of64": (64, 12)}
 CASES = {
     f"{name}-{shards}": (nodes, liars, "--shards=iid" if shards == "iid" else f"--dirichlet={shards}")
     for name, (nodes, liars) in SIZES.items()

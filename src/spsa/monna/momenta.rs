@@ -1,7 +1,7 @@
 //! The momenta of a judge's subjects, and how each differs from their weighted mean.
 //!
 //! ```text
-//! M_i ← 0.9 · M_i + the sum of i's values of a height times their directions
+//! M_i ← 0.7 · M_i + the sum of i's values of a height times their directions
 //! D_i = M_i − the weighted mean of all momenta, at i's size
 //! ```
 //!
@@ -16,8 +16,8 @@ use super::vector::{add, dot, scaled};
 use crate::base::id::{NodeId, Round, Slot};
 use crate::model::direction::Basis;
 
-/// What remains of a momentum after a height.
-const DECAY: f64 = 0.9;
+/// What remains of a momentum after a height. With more, old records would hide that a member turns.
+const DECAY: f64 = 0.7;
 
 /// The most subjects times parameters for which a judge keeps vectors. These then take 64 MiB.
 const NUMBERS_MAX: usize = 1 << 24;

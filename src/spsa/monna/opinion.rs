@@ -19,14 +19,11 @@ const MEMORY: f64 = 0.93;
 /// The largest slope of one job that counts, in standard deviations.
 const SLOPE_MAX: f64 = 6.0;
 
-/// No opinion is better than this. Otherwise a liar could save up for a late attack.
-const CREDIT_MAX: f32 = 0.3;
-
 /// The scale of a report's bytes.
 const EXPONENT: i32 = 0;
 
 /// How much more the loss falls along a member's momentum than along that of the median member, in
-/// standard deviations of the members.
+/// standard deviations of the members. An honest judge reports no more than zero.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Encode, Decode)]
 pub struct Opinion(pub f32);
 
@@ -78,7 +75,8 @@ pub(crate) fn remember(opinions: &mut Opinions, slopes: &[(Subject, f64)]) {
         let Opinion(opinion) = opinions.of.entry(subject.member).or_insert(subject.score);
         let new = ((slope - usual) / unit).clamp(-SLOPE_MAX, SLOPE_MAX);
         let mean = MEMORY * f64::from(*opinion) + (1.0 - MEMORY) * new;
-        *opinion = CREDIT_MAX.min(mean as f32);
+        // A liar must not save up credit for a late attack.
+        *opinion = mean.min(0.0) as f32;
     }
 }
 
@@ -107,12 +105,12 @@ mod tests {
     }
 
     #[test]
-    fn opinions_do_not_depend_on_the_scale_of_the_loss_and_earn_little_credit() {
+    fn opinions_do_not_depend_on_the_scale_of_the_loss_and_earn_no_credit() {
         let slopes = [1.0, 2.0, 3.0, 90.0, f64::MIN / 4.0];
         let found = opinions(&slopes);
         assert_eq!(found, opinions(&slopes.map(|slope| slope / 4.0)));
         assert_eq!(found[1], Opinion::default());
-        assert_eq!(found[3], Opinion(CREDIT_MAX));
+        assert_eq!(found[3], Opinion::default());
         assert!(found[4].0 < -3.0, "{found:?}");
     }
 
