@@ -14,10 +14,10 @@ use super::widening;
 use crate::base::id::Origin;
 
 /// The shortfall at which a member begins to lose weight.
-const SLACK: f32 = 0.06;
+const SLACK: f32 = 0.08;
 
 /// The further shortfall at which it has none.
-const RAMP: f32 = 0.25;
+const RAMP: f32 = 0.14;
 
 /// Weights are multiples of this, so that noise seldom changes them. A weight rises by at most this
 /// in a height.
@@ -62,7 +62,10 @@ pub(crate) fn judges(senders: Vec<Origin>, scores: &[Score], faulty: usize) -> V
 pub(crate) fn weigh(scores: &mut [Score], faulty: usize, probes_per_parameter: f32) {
     // With many probes, honest members differ by their rows, and not only by the probes' noise. The
     // model answers such a difference as it answers a push.
-    let unit = (1.0 + probes_per_parameter).sqrt() * widening(scores.len()) as f32;
+    let by_rows = (1.0 + probes_per_parameter).sqrt();
+    // Few members are also few judges.
+    let widening = widening(scores.len());
+    let unit = by_rows * (widening * widening) as f32;
     let mut sorted: Vec<f32> = scores.iter().map(|score| score.opinion.0).collect();
     sorted.sort_by(f32::total_cmp);
     let usual = sorted[faulty];
@@ -87,7 +90,7 @@ mod tests {
 
     #[test]
     fn weights_fall_with_a_low_score_and_less_with_many_probes() {
-        let opinions = [0.3, 0.1, 0.0, 0.0, 0.0, -0.2, -0.4];
+        let opinions = [0.3, 0.1, 0.0, 0.0, 0.0, -0.16, -0.36];
         assert_eq!(next(opinions, 1.0, 0.0), [1.0, 1.0, 1.0, 1.0, 1.0, 0.5, 0.0]);
         assert_eq!(next(opinions, 1.0, 24.0), [1.0; 7]);
     }
@@ -95,10 +98,10 @@ mod tests {
     #[test]
     fn few_members_lose_weight_later() {
         let mut scores =
-            [0.0, 0.0, 0.0, -0.32].map(|it| Score { opinion: Opinion(it), weight: 1.0 });
+            [0.0, 0.0, 0.0, -0.3].map(|it| Score { opinion: Opinion(it), weight: 1.0 });
         weigh(&mut scores, 1, 0.0);
         assert_eq!(scores[3].weight, 0.375);
-        assert_eq!(next([0.0, 0.0, 0.0, 0.0, 0.0, 0.0, -0.32], 1.0, 0.0)[6], 0.0);
+        assert_eq!(next([0.0, 0.0, 0.0, 0.0, 0.0, 0.0, -0.3], 1.0, 0.0)[6], 0.0);
     }
 
     #[test]
