@@ -13,7 +13,7 @@ use crate::model::params::{Layout, coefficient};
 use crate::run::manifest::Manifest;
 use crate::spsa::monna::job::{JudgingJob, Subject};
 use crate::spsa::monna::momenta::{Deviation, Momenta, Space};
-use crate::spsa::monna::opinion::{self, Opinions};
+use crate::spsa::monna::opinion::{self, Opinion, Opinions};
 use crate::spsa::monna::reach::{Losses, Objection, SPANS, Vote};
 use crate::spsa::row_parts::Part;
 use crate::spsa::update::PageChange;
@@ -35,6 +35,15 @@ impl Judge {
             opinions: Opinions::default(),
             objection: Objection::default(),
             width: manifest.probe_width().epsilon(),
+        }
+    }
+
+    fn without_memory(&self) -> Judge {
+        Judge {
+            momenta: self.momenta.empty(),
+            opinions: Opinions::default(),
+            objection: Objection::default(),
+            width: self.width,
         }
     }
 }
@@ -86,27 +95,54 @@ impl Learner {
     /// model is the same afterwards, since additions are exact.
     pub fn judge(&mut self, job: &JudgingJob) -> Opinions {
         let Some(mut judge) = self.judge.take() else { return Opinions::default() };
-        judge.momenta.add(&job.subjects, &job.heights);
-        judge.opinions.of.retain(|member, _| job.subjects.iter().any(|it| it.member == *member));
-        let mut vote = Vote::NOTHING;
-        if let Some(loss) = self.judged_rows(job) {
-            let middle = self.loss(&loss);
-            if middle.is_finite() {
-                let probed = self.probe_momenta(job, &judge, &loss, middle);
-                opinion::remember(&mut judge.opinions, &probed);
-                vote = self.vote(&mut judge.objection, job, &loss, middle);
+        let opinions = self.at_model_of(job, |learner| {
+            if job.to_certified.is_none() {
+                let (slopes, vote) = learner.slopes_and_vote(&mut judge, job);
+                judge.opinions.of.retain(|id, _| job.subjects.iter().any(|it| it.member == *id));
+                opinion::remember(&mut judge.opinions, &slopes);
+                return Opinions { vote, ..judge.opinions.clone() };
             }
-        }
-        let opinions = Opinions { vote, ..judge.opinions.clone() };
+            let (slopes, vote) = learner.slopes_and_vote(&mut judge.without_memory(), job);
+            let opinion =
+                |(subject, slope): (Subject, f64)| (subject.member, Opinion(slope as f32));
+            Opinions { of: opinion::standardized(&slopes).into_iter().map(opinion).collect(), vote }
+        });
         self.judge = Some(judge);
         opinions
     }
 
     /// The vote that harms most, as a lying judge would cast it.
     pub(crate) fn worst_vote(&mut self, job: &JudgingJob) -> Vote {
-        let Some(loss) = self.judged_rows(job) else { return Vote::NOTHING };
+        self.at_model_of(job, |learner| {
+            let Some(loss) = learner.judged_rows(job) else { return Vote::NOTHING };
+            let middle = learner.loss(&loss);
+            Vote::by_losses(learner.losses_without(job, &loss, middle).map(|loss| -loss))
+        })
+    }
+
+    /// Does some `work` on the model that a job is about.
+    fn at_model_of<T>(&mut self, job: &JudgingJob, work: impl FnOnce(&mut Learner) -> T) -> T {
+        let changes = Change::all(job.to_certified.clone().unwrap_or_default());
+        self.apply(&changes);
+        let result = work(self);
+        self.apply(&inverse(&changes));
+        result
+    }
+
+    /// The slope of each subject that has new records, and the vote.
+    fn slopes_and_vote(
+        &mut self,
+        judge: &mut Judge,
+        job: &JudgingJob,
+    ) -> (Vec<(Subject, f64)>, Vote) {
+        judge.momenta.add(&job.subjects, &job.heights);
+        let Some(loss) = self.judged_rows(job) else { return Default::default() };
         let middle = self.loss(&loss);
-        Vote::by_losses(self.losses_without(job, &loss, middle).map(|loss| -loss))
+        if !middle.is_finite() {
+            return Default::default();
+        }
+        let slopes = self.probe_momenta(job, judge, &loss, middle);
+        (slopes, self.vote(&mut judge.objection, job, &loss, middle))
     }
 
     fn vote(

@@ -343,6 +343,11 @@ pub enum Event {
         /// What the audits say.
         score: Score,
     },
+    /// Audits found that a member's reports on the others' momenta are false. They no longer count.
+    Discredited {
+        /// The member.
+        judge: NodeId,
+    },
     /// The suspected members have changed.
     Suspected {
         /// All members that are suspected now.

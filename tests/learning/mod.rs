@@ -1,6 +1,7 @@
 //! What runs of `rumormill local` learn. Time is simulated and keys are fixed, so each bound has one
 //! outcome. Tests with real nodes make the same claims through [`usually`](crate::support::usually).
 
+mod audited_judges;
 mod committee;
 mod costly;
 mod judges;

@@ -132,12 +132,14 @@ impl HeightOutcome {
 
     /// Whether it has something large that only the next height needs.
     pub(in crate::protocol) fn has_momenta(&self) -> bool {
-        matches!(&self.method, MethodOutcome::Projected(own) if own.defense.momenta.is_some())
+        let MethodOutcome::Projected(own) = &self.method else { return false };
+        own.defense.momenta.is_some() || !own.defense.dossiers.is_empty()
     }
 
     pub(in crate::protocol) fn drop_momenta(&mut self) {
         if let MethodOutcome::Projected(own) = &mut self.method {
             own.defense.momenta = None;
+            own.defense.dossiers = Vec::new();
         }
     }
 

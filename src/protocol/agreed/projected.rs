@@ -11,6 +11,7 @@ use crate::aggregation::quorum::Duty;
 use crate::base::id::Origin;
 use crate::run::manifest::Manifest;
 use crate::run::stopping::Schedule;
+use crate::spsa::monna::audit::Dossier;
 use crate::spsa::monna::bound::Momenta;
 use crate::spsa::monna::score::Score;
 use crate::spsa::outcome::{SpsaOutcome, SpsaSettings};
@@ -155,6 +156,10 @@ pub(in crate::protocol) struct DefenseOutcome {
     pub weights: Vec<f32>,
     /// What the judges of each origin have found, with SPSA.
     pub scores: Vec<Score>,
+    /// The judges whose reports have failed their audits, in order.
+    pub discredited: Vec<Origin>,
+    /// What is known of each origin as an audited judge. Only the newest outcome has these.
+    pub dossiers: Vec<Dossier>,
     /// The members' momenta after this height. They are large, so only the newest outcome has them.
     pub momenta: Option<Arc<Momenta>>,
 }
@@ -176,6 +181,11 @@ impl DefenseOutcome {
             *weight = 1.0;
         }
         self.scores.get_mut(place.index()).map(std::mem::take);
+        self.discredited.retain(|origin| *origin != place);
+        self.dossiers.get_mut(place.index()).map(std::mem::take);
+        for dossier in &mut self.dossiers {
+            dossier.forget(place);
+        }
         if let Some(momenta) = &mut self.momenta {
             Arc::make_mut(momenta).forget(place);
         }
@@ -187,6 +197,8 @@ impl DefenseOutcome {
             && self.rejected.last().is_none_or(|last| last.index() < roster_len)
             && self.weights.len().max(self.scores.len()) <= roster_len
             && self.scores.iter().all(Score::is_plausible)
+            && self.discredited.len().max(self.dossiers.len()) <= roster_len
+            && self.dossiers.iter().all(|dossier| dossier.is_plausible(roster_len))
             && self.weights.iter().all(|weight| (0.0..=1.0).contains(weight))
             && self.momenta.as_ref().is_none_or(|all| all.is_plausible(roster_len, parameters))
             && self.reputation.is_plausible(roster_len)

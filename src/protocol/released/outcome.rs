@@ -264,7 +264,8 @@ impl From<Flat> for ProjectedOutcome {
         } else {
             EstimatorOutcome::Nothing
         };
-        let defense = DefenseOutcome { reputation, rejected, weights, scores: Vec::new(), momenta };
+        let defense =
+            DefenseOutcome { reputation, rejected, weights, momenta, ..DefenseOutcome::default() };
         ProjectedOutcome { quotas, exponent_next, lengths, audits, watch, estimator, defense }
     }
 }

@@ -253,7 +253,10 @@ impl HonestEvening {
         let taken: u64 =
             (0..members.len()).map(|node| network.trainer.log(node).steps_at.len() as u64).sum();
         let is_excluded = |(_, event): &(Time, Event)| {
-            matches!(event, Event::Convicted { .. } | Event::Equivocation { .. })
+            matches!(
+                event,
+                Event::Convicted { .. } | Event::Discredited { .. } | Event::Equivocation { .. }
+            )
         };
         faults.extend(
             network

@@ -13,9 +13,11 @@
 //! | Its report has a fading mean of each subject's slope. | [`opinion`] |
 //! | The medians over all judges set the weights. | [`score`] |
 //! | The judges vote on whether a very low weight also applies to earlier records. | [`reach`] |
+//! | With public data, another member repeats the job. | [`audit`] |
 //!
 //! Only the reports are certified. A judge's momenta stay with it, so a late node needs none of them.
 
+pub mod audit;
 pub mod bound;
 pub mod circle;
 pub mod job;

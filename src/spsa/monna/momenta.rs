@@ -90,6 +90,11 @@ impl Momenta {
         Momenta { basis, parameters, has_vectors: true, members: BTreeMap::new() }
     }
 
+    /// Momenta of the same model without any records.
+    pub(crate) fn empty(&self) -> Momenta {
+        Momenta::new(self.basis, self.parameters)
+    }
+
     /// Adds the records of some heights, and forgets all members but the `subjects`.
     pub(crate) fn add(&mut self, subjects: &[Subject], heights: &[Vec<MemberHeight>]) {
         let has_vectors = numbers(subjects.len(), self.parameters) > 0;

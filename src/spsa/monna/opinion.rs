@@ -23,7 +23,7 @@ const SLOPE_MAX: f64 = 6.0;
 const EXPONENT: i32 = 0;
 
 /// How much more the loss falls along a member's momentum than along that of the median member, in
-/// standard deviations of the members. An honest judge reports no more than zero.
+/// standard deviations of the members. A mean over jobs is at most zero.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Encode, Decode)]
 pub struct Opinion(pub f32);
 
@@ -54,29 +54,38 @@ impl Opinion {
         lb8::decode(byte, EXPONENT).map(Opinion)
     }
 
+    /// This opinion after a job has measured this `slope`.
+    pub(crate) fn after(self, slope: f64) -> Opinion {
+        let mean = MEMORY * f64::from(self.0) + (1.0 - MEMORY) * slope.clamp(-SLOPE_MAX, SLOPE_MAX);
+        // A liar must not save up credit for a late attack.
+        Opinion(mean.min(0.0) as f32)
+    }
+
     /// The median of at least one opinion.
     pub(crate) fn median(all: &[Opinion]) -> Opinion {
         Opinion(median(all.iter().map(|opinion| opinion.0.into())) as f32)
     }
 }
 
-/// Adds the `slopes` that one job has measured to a judge's opinions.
-pub(crate) fn remember(opinions: &mut Opinions, slopes: &[(Subject, f64)]) {
+/// The `slopes` of one job, minus their median, in standard deviations. A flat loss gives none.
+pub(crate) fn standardized(slopes: &[(Subject, f64)]) -> Vec<(Subject, f64)> {
     if slopes.is_empty() {
-        return;
+        return Vec::new();
     }
     let usual = median(slopes.iter().map(|(_, slope)| *slope));
     let unit = unit(slopes.iter().map(|(_, slope)| (slope - usual).abs()).collect());
-    // A flat loss tells nothing.
     if !unit.is_normal() {
-        return;
+        return Vec::new();
     }
-    for (subject, slope) in slopes {
-        let Opinion(opinion) = opinions.of.entry(subject.member).or_insert(subject.score);
-        let new = ((slope - usual) / unit).clamp(-SLOPE_MAX, SLOPE_MAX);
-        let mean = MEMORY * f64::from(*opinion) + (1.0 - MEMORY) * new;
-        // A liar must not save up credit for a late attack.
-        *opinion = mean.min(0.0) as f32;
+    let standard = |slope: f64| ((slope - usual) / unit).clamp(-SLOPE_MAX, SLOPE_MAX);
+    slopes.iter().map(|(subject, slope)| (*subject, standard(*slope))).collect()
+}
+
+/// Adds the `slopes` that one job has measured to a judge's opinions.
+pub(crate) fn remember(opinions: &mut Opinions, slopes: &[(Subject, f64)]) {
+    for (subject, slope) in standardized(slopes) {
+        let opinion = opinions.of.entry(subject.member).or_insert(subject.score);
+        *opinion = opinion.after(slope);
     }
 }
 

@@ -9,9 +9,6 @@
 
 use std::cmp::Reverse;
 
-/// The number of a vote's bytes in a report.
-pub(crate) const VOTE_LEN: usize = 1;
-
 /// Only a member with at most this weight can lose earlier records. An honest one often has somewhat
 /// less than all. Its records must stay, since lying judges can win a close vote.
 const WEIGHT_MAX: f32 = 0.25;

@@ -49,12 +49,18 @@ impl Score {
 }
 
 /// The `senders` whose reports count, by the `scores` of all origins. One without weight has no say,
-/// so liars that were found cannot help each other back in. But if the `faulty` ones could be half of
-/// the rest, all have a say.
-pub(crate) fn judges(senders: Vec<Origin>, scores: &[Score], faulty: usize) -> Vec<Origin> {
-    let has_weight = |sender: &Origin| scores[sender.index()].weight > 0.0;
-    let with_weight: Vec<Origin> = senders.iter().copied().filter(has_weight).collect();
-    if with_weight.len() > 2 * faulty { with_weight } else { senders }
+/// so liars that were found cannot help each other back in. Nor has one that audits have
+/// `discredited`. But if the `faulty` ones could be half of the rest, all have a say.
+pub(crate) fn judges(
+    senders: Vec<Origin>,
+    scores: &[Score],
+    discredited: &[Origin],
+    faulty: usize,
+) -> Vec<Origin> {
+    let has_say =
+        |sender: &Origin| scores[sender.index()].weight > 0.0 && !discredited.contains(sender);
+    let heard: Vec<Origin> = senders.iter().copied().filter(has_say).collect();
+    if heard.len() > 2 * faulty { heard } else { senders }
 }
 
 /// Sets the next weights of the members that have sent in a height. Fewer than half of them are
@@ -115,8 +121,9 @@ mod tests {
         let scores = [0.0, 0.0, 1.0, 1.0, 1.0, 1.0, 1.0];
         let scores = scores.map(|weight| Score { weight, ..Score::default() });
         let origins = |range: std::ops::Range<u16>| range.map(Origin).collect::<Vec<_>>();
-        assert_eq!(judges(origins(0..7), &scores, 2), origins(2..7));
-        assert_eq!(judges(origins(0..5), &scores, 2), origins(0..5));
+        assert_eq!(judges(origins(0..7), &scores, &[], 2), origins(2..7));
+        assert_eq!(judges(origins(0..7), &scores, &[Origin(2)], 1), origins(3..7));
+        assert_eq!(judges(origins(0..5), &scores, &[], 2), origins(0..5));
     }
 
     #[test]

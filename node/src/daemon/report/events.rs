@@ -86,6 +86,12 @@ impl Reports {
                     names.of(origin).unwrap_or_else(|| name_of(origin)), score.auditors, score.correlation
                 ));
             }
+            Event::Discredited { judge } => {
+                self.tell_once(&format!(
+                    "{} no longer judges the others: more members than may lie have repeated its reports, and found other bytes",
+                    names.of(judge).unwrap_or_else(|| name_of(judge))
+                ));
+            }
             Event::Suspected { .. } if protocol.manifest().sparse.is_some() && protocol.manifest().has_references() => {}
             Event::Suspected { origins, .. } if origins.is_empty() => info!("each suspected member is now either cleared or excluded"),
             Event::Suspected { origins, .. } => {

@@ -42,7 +42,7 @@ struct Rated {
 }
 
 impl Defense for Rated {
-    fn report_len(&self, _: usize) -> usize {
+    fn report_len(&self, _: &Manifest, _: usize) -> usize {
         Ballot::LEN
     }
 

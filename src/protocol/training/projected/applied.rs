@@ -103,6 +103,11 @@ impl Applied {
         self.between(from, round.0)
     }
 
+    /// Whether the caller has the model of a checkpoint that is not reached yet.
+    pub(crate) fn awaits_model(&self) -> bool {
+        self.awaited.is_some()
+    }
+
     /// Whether changes of a round are reported to the caller.
     fn is_told(&self, round: u64) -> bool {
         self.awaited.is_none_or(|awaited| round >= awaited.rounds)

@@ -8,13 +8,13 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use super::applied::Applied;
-use super::defense::interface::Standing;
+use super::defense::interface::{Changes, Standing};
 use super::estimator::interface::{Record, Updater, Weighing};
 use super::records::{Held, HeldRound, Records, weightless};
 use super::references::{self, Heard};
 use super::rules::ProjectedRules;
 use crate::aggregation::RoundRecords;
-use crate::base::id::Origin;
+use crate::base::id::{Origin, Round};
 use crate::learner::Change;
 use crate::protocol::agreed::height::HeightSettings;
 use crate::protocol::decided::decision::{Decision, Reweighing};
@@ -306,9 +306,9 @@ impl Rounds {
         self.applied.reweigh(reweighing, rounds)
     }
 
-    /// How a reweighing would change the model.
-    pub(crate) fn changes_by(&self, held: Held<'_>, reweighing: &Reweighing) -> Vec<PageChange> {
-        self.applied.changes_with(&self.with_lower_weights(held, reweighing))
+    /// How the model would change.
+    pub(crate) fn changes<'a>(&'a self, held: Held<'a>) -> impl Changes + 'a {
+        ModelChanges { rounds: self, held }
     }
 
     fn with_lower_weights(
@@ -359,5 +359,21 @@ impl Rounds {
                 self.dirty.insert(round);
             }
         }
+    }
+}
+
+struct ModelChanges<'a> {
+    rounds: &'a Rounds,
+    held: Held<'a>,
+}
+
+impl Changes for ModelChanges<'_> {
+    fn by(&self, reweighing: &Reweighing) -> Vec<PageChange> {
+        self.rounds.applied.changes_with(&self.rounds.with_lower_weights(self.held, reweighing))
+    }
+
+    fn back_to(&self, round: Round) -> Option<Vec<PageChange>> {
+        let applied = &self.rounds.applied;
+        if applied.awaits_model() { None } else { applied.take_back_from(round) }
     }
 }

@@ -35,7 +35,7 @@ impl ProjectedRules {
         ReportLayout::new(
             manifest,
             self.estimator.report_len(manifest),
-            self.defense.report_len(roster_len),
+            self.defense.report_len(manifest, roster_len),
         )
     }
 }

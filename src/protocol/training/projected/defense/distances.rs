@@ -88,8 +88,8 @@ pub(in crate::protocol) fn judgment(
         reputation: reputation.clone(),
         rejected,
         weights,
-        scores: Vec::new(),
         momenta: Some(momenta),
+        ..DefenseOutcome::default()
     };
     Some(weighted::judgment(height, outcome))
 }

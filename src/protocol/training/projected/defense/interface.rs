@@ -3,7 +3,7 @@
 use std::fmt::Debug;
 
 use crate::aggregation::Reputation;
-use crate::base::id::Origin;
+use crate::base::id::{Origin, Round};
 use crate::base::time::Time;
 use crate::protocol::agreed::height::HeightSettings;
 use crate::protocol::agreed::projected::DefenseOutcome;
@@ -26,7 +26,7 @@ use crate::spsa::update::PageChange;
 /// [`DefenseOutcome`].
 pub(in crate::protocol) trait Defense: Debug + Send + Sync {
     /// The number of its bytes in a member's report, if the roster has this length.
-    fn report_len(&self, _roster_len: usize) -> usize {
+    fn report_len(&self, _: &Manifest, _roster_len: usize) -> usize {
         0
     }
 
@@ -81,18 +81,26 @@ pub(in crate::protocol) struct Judgment {
     pub reweighing: Option<Reweighing>,
 }
 
+/// How this node's model would change.
+pub(in crate::protocol) trait Changes {
+    /// By a reweighing.
+    fn by(&self, reweighing: &Reweighing) -> Vec<PageChange>;
+
+    /// Without the rounds from this one on. `None` if that is not known.
+    fn back_to(&self, round: Round) -> Option<Vec<PageChange>>;
+}
+
 /// What a node measures for its defense, besides its records.
 pub(in crate::protocol) trait Examiner: Send + Sync {
-    /// Its next job, if one is due. `changes_by` says how a reweighing would change the model.
-    fn next_job(
-        &mut self,
-        held: Held<'_>,
-        changes_by: &dyn Fn(&Reweighing) -> Vec<PageChange>,
-        now: Time,
-    ) -> Option<JudgingJob>;
+    /// Its next job, if one is due.
+    fn next_job(&mut self, held: Held<'_>, changes: &dyn Changes, now: Time) -> Option<JudgingJob>;
 
     /// Takes the results of that job.
-    fn note(&mut self, opinions: Opinions, took: Time);
+    fn note(&mut self, job: &JudgingJob, opinions: Opinions, took: Time);
+
+    /// Reads the reports of a height that was certified just now. `layout` gives theirs in a roster
+    /// of some length.
+    fn follow(&mut self, run: &Run, deciding: &Deciding, layout: &dyn Fn(usize) -> ReportLayout);
 
     /// The defense's bytes of this node's report. Missing ones are abstentions.
     fn report(&self, run: &Run, deciding: &Deciding, settings: &HeightSettings) -> Vec<u8>;

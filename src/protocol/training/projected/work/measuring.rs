@@ -213,20 +213,20 @@ impl ProjectedTraining {
     /// The defense's next job, if one is due.
     fn next_judging(&mut self, run: &Run, deciding: &Deciding, now: Time) -> Option<JudgingJob> {
         let held = Held { run, deciding, own: &self.own };
-        self.examiner.as_mut()?.next_job(
-            held,
-            &|reweighing| self.rounds.changes_by(held, reweighing),
-            now,
-        )
+        self.examiner.as_mut()?.next_job(held, &self.rounds.changes(held), now)
     }
 
     /// Takes the results of that job.
-    pub(super) fn on_judged(&mut self, opinions: Opinions, now: Time) {
+    pub(super) fn on_judged(&mut self, run: &Run, opinions: Opinions, now: Time) {
         let task = self.worker.task.take_if(|task| matches!(task, Job::Judge(_)));
         let (Some(Job::Judge(job)), Some(examiner)) = (task, &mut self.examiner) else { return };
         let took = now.since(self.worker.since);
-        examiner.note(opinions, took);
-        self.stats.judging = self.stats.judging + took;
+        examiner.note(&job, opinions, took);
+        if job.judge == run.me {
+            self.stats.judging = self.stats.judging + took;
+        } else {
+            self.stats.audit_passes += job.losses() as u64;
+        }
         self.stats.forward += job.losses() as u64;
     }
 

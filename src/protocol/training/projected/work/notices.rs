@@ -67,6 +67,20 @@ impl ProjectedTraining {
         self.convicted.retain(|origin, _| state.failed_audits().contains_key(origin));
     }
 
+    /// Checks the judges' reports of that height, and names the judges that it has discredited.
+    fn follow_judges(&mut self, run: &Run, deciding: &Deciding, out: &mut Vec<Output>) {
+        let Some(examiner) = &mut self.examiner else { return };
+        examiner.follow(run, deciding, &|len| self.rules.report_layout(&run.rules.manifest, len));
+        let state = deciding.state();
+        let mut lists = state.recent().map(|outcome| &outcome.projected().defense.discredited[..]);
+        let now = lists.next().unwrap_or_default();
+        let before = lists.next().unwrap_or_default();
+        for judge in now.iter().filter(|judge| !before.contains(judge)) {
+            let event = state.roster().id(*judge).map(|id| Event::Discredited { judge: *id });
+            out.extend(event.map(Output::Event));
+        }
+    }
+
     /// Forgets what neither later rounds nor audits need.
     fn forget(&mut self, run: &Run, deciding: &Deciding) {
         self.closing.impatient = 0;
@@ -91,7 +105,7 @@ impl Method for ProjectedTraining {
             }
             Notice::Input(Input::Distance(distance)) => self.on_distance(run, deciding, distance),
             Notice::Input(Input::Validated(loss)) => self.on_validated(loss),
-            Notice::Input(Input::Judged(opinions)) => self.on_judged(opinions, now),
+            Notice::Input(Input::Judged(opinions)) => self.on_judged(run, opinions, now),
             Notice::Input(Input::UncachedRow(time)) => self.pacer.note_uncached_row(time),
             Notice::Input(Input::StopMeasuring) => self.worker.is_on = false,
             Notice::Input(_) => {}
@@ -122,6 +136,7 @@ impl Method for ProjectedTraining {
             }
             Notice::Committed(exclusions) => {
                 self.convict(deciding, exclusions, out);
+                self.follow_judges(run, deciding, out);
                 self.rounds.follow_commit(Held { run, deciding, own: &self.own }, out);
                 self.forget(run, deciding);
             }

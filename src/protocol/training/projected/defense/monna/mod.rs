@@ -1,7 +1,11 @@
 //! [MoNNA for SPSA](crate::spsa::monna). A member has the lower one of the weights that the bound
 //! and its judges leave it. Within rounds, [the cosines](Cosines) find plain lies.
 
+mod auditor;
+mod dossiers;
+mod jobs;
 mod judge;
+mod report;
 mod scoring;
 mod taking_back;
 
@@ -19,17 +23,16 @@ use crate::protocol::training::projected::records::{Held, Records};
 use crate::protocol::training::projected::report::ReportLayout;
 use crate::run::manifest::Manifest;
 use crate::sparse::finding::Finding;
-use crate::spsa::monna::circle::SUBJECTS_MAX;
-use crate::spsa::monna::reach::VOTE_LEN;
 use judge::Judge;
+use report::Report;
 pub(in crate::protocol) use scoring::has_judges;
 
 #[derive(Debug)]
 pub(in crate::protocol) struct Monna;
 
 impl Defense for Monna {
-    fn report_len(&self, roster_len: usize) -> usize {
-        VOTE_LEN + roster_len.min(SUBJECTS_MAX)
+    fn report_len(&self, manifest: &Manifest, roster_len: usize) -> usize {
+        Report::len(manifest, roster_len)
     }
 
     fn examiner(&self, run: &Run) -> Option<Box<dyn Examiner>> {
@@ -49,9 +52,12 @@ impl Defense for Monna {
         height: &DecidedHeight<'_>,
         clipped: &dyn Fn(u64) -> Option<Vec<Record>>,
     ) -> Judgment {
+        let dossiers = dossiers::after(height);
         let mut outcome = DefenseOutcome {
             reputation: reputation_after(height, Cosines::remember),
-            scores: scoring::scores(height),
+            scores: scoring::scores(height, &dossiers),
+            discredited: dossiers::discredited(height, &dossiers),
+            dossiers,
             ..DefenseOutcome::default()
         };
         for (member, score) in (0..).map(Origin).zip(&outcome.scores) {

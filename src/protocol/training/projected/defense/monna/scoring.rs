@@ -1,5 +1,6 @@
 //! What all nodes conclude from the judges' reports of a height.
 
+use super::report::{Report, is_audited};
 use crate::base::id::Origin;
 use crate::protocol::agreed::height::HeightSettings;
 use crate::protocol::deciding::Deciding;
@@ -7,14 +8,25 @@ use crate::protocol::training::projected::height::DecidedHeight;
 use crate::protocol::training::projected::records::{Records, weightless};
 use crate::protocol::training::projected::references::Heard;
 use crate::run::manifest::Manifest;
+use crate::spsa::monna::audit::Dossier;
 use crate::spsa::monna::circle::Circle;
-use crate::spsa::monna::opinion::Opinion;
-use crate::spsa::monna::reach::VOTE_LEN;
+use crate::spsa::monna::opinion::{Opinion, Opinions};
 use crate::spsa::monna::score::{self, Score};
 
 /// The members that the reports of a height are about: those that were to send in the one before.
 pub(super) fn circle_of(deciding: &Deciding, height: u64) -> Option<Circle> {
     Some(Circle::new(deciding.settings(height.checked_sub(1)?)?.working()))
+}
+
+/// A `judge`'s opinions in the order of its report.
+pub(super) fn opinions_in_order(
+    deciding: &Deciding,
+    circle: &Circle,
+    judge: Origin,
+    opinions: &Opinions,
+) -> Vec<Option<Opinion>> {
+    let opinion = |subject| opinions.of.get(deciding.state().roster().id(subject)?).copied();
+    circle.subjects(judge).map(opinion).collect()
 }
 
 /// A member's probes in a height, divided by the model's parameters.
@@ -40,7 +52,7 @@ fn scores_before(Records { state, settings, .. }: Records<'_>) -> Vec<Score> {
 }
 
 /// Those after it. A member that has sent nothing in it keeps its score, so a pause gains it nothing.
-pub(super) fn scores(height: &DecidedHeight<'_>) -> Vec<Score> {
+pub(super) fn scores(height: &DecidedHeight<'_>, dossiers: &[Dossier]) -> Vec<Score> {
     let DecidedHeight { manifest, records, .. } = *height;
     let settings = records.settings;
     let overrides = &manifest.subspace.overrides;
@@ -61,7 +73,7 @@ pub(super) fn scores(height: &DecidedHeight<'_>) -> Vec<Score> {
     if senders.len() <= 2 * tolerated || !matches!(height.heard, Heard::All) {
         return scores;
     }
-    let opinions = opinions(height, &scores);
+    let opinions = opinions(height, &scores, dossiers);
     let mut judged: Vec<Score> = senders
         .iter()
         .map(|member| scores[member.index()].after(&opinions[member.index()]))
@@ -89,22 +101,29 @@ pub(super) fn senders(records: Records<'_>) -> Vec<Origin> {
 pub(super) fn judges(height: &DecidedHeight<'_>) -> Vec<Origin> {
     let senders = senders(height.records);
     let tolerated = height.tolerated(senders.len());
-    score::judges(senders, &scores_before(height.records), tolerated)
+    let before = height.records.state.last().map(|last| &last.projected().defense);
+    let discredited = before.map_or(&[][..], |before| &before.discredited);
+    score::judges(senders, &scores_before(height.records), discredited, tolerated)
 }
 
 /// The opinions of each origin. A missing opinion counts for the last score, so a late report
 /// changes nothing.
-fn opinions(height: &DecidedHeight<'_>, before: &[Score]) -> Vec<Vec<Opinion>> {
-    let DecidedHeight { deciding, records, layout, .. } = *height;
+fn opinions(
+    height: &DecidedHeight<'_>,
+    before: &[Score],
+    dossiers: &[Dossier],
+) -> Vec<Vec<Opinion>> {
+    let DecidedHeight { manifest, deciding, records, layout, .. } = *height;
     let mut opinions = vec![Vec::new(); records.settings.roster_len];
     let Some(circle) = circle_of(deciding, records.settings.height) else { return opinions };
     for judge in judges(height) {
-        let report = records
-            .report(judge)
-            .and_then(|report| report.get(layout.defense + VOTE_LEN..layout.loss));
-        let reported = report.unwrap_or_default();
+        let report = Report::of(manifest, records, layout, judge);
         for (place, subject) in circle.subjects(judge).enumerate() {
-            let opinion = reported.get(place).copied().and_then(Opinion::from_byte);
+            let opinion = if is_audited(manifest) {
+                dossiers[judge.index()].opinion(subject)
+            } else {
+                report.opinion(place)
+            };
             opinions[subject.index()].push(opinion.unwrap_or(before[subject.index()].opinion));
         }
     }

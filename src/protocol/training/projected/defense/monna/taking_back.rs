@@ -1,5 +1,6 @@
 //! What judges are asked to [take back](crate::spsa::monna::reach), and what their votes decide.
 
+use super::report::Report;
 use super::scoring::{has_judges, judges, senders};
 use crate::base::id::Origin;
 use crate::protocol::agreed::height::HeightSettings;
@@ -67,10 +68,7 @@ impl Proposal {
 pub(super) fn decided(height: &DecidedHeight<'_>) -> Option<Reweighing> {
     let DecidedHeight { run, records, layout, .. } = *height;
     let proposal = Proposal::new(&run.rules, records.state, records.settings)?;
-    let vote = |judge: Origin| {
-        let byte = records.report(judge).and_then(|report| report.get(layout.defense));
-        byte.map_or(Vote::NOTHING, |byte| Vote::from_byte(*byte))
-    };
+    let vote = |judge: Origin| Report::of(&run.rules.manifest, records, layout, judge).vote;
     let votes = judges(height).into_iter().map(vote).collect();
     let vote = Vote::of_most(votes, height.tolerated(senders(records).len()));
     let is_decided = vote != Vote::NOTHING && matches!(height.heard, Heard::All);
