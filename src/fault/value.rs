@@ -14,6 +14,7 @@
 
 use super::{Fault, FaultKind};
 use crate::base::sample::KeyedRng;
+use crate::search::Job;
 
 /// How a node lies.
 #[derive(Clone, Copy, Debug, PartialEq)]
@@ -181,6 +182,15 @@ impl Attacker {
         let own = if self.lie.kind == FaultKind::Stale { self.replay(own) } else { own };
         let lie = self.lie.tell(own, crowd, moment, &mut self.rng);
         if self.lie.kind == FaultKind::LargestOpposing { lie * BEYOND_SCALE } else { lie }
+    }
+
+    /// The value that is sent instead of the `value` of a call. It lies about the distance from the
+    /// usual value.
+    pub fn tell_call(&mut self, job: &Job, value: f64) -> f64 {
+        let usual = job.usual.unwrap_or(0.0);
+        let crowd = HonestValues::new([value - usual].into_iter(), 1, 1);
+        let moment = Moment { round: job.round, rounds: job.rounds };
+        if value.is_finite() { usual + self.tell(value - usual, &crowd, moment) } else { value }
     }
 
     fn replay(&mut self, own: f64) -> f64 {

@@ -47,6 +47,13 @@ pub enum Input {
         /// By slot. A value that is not finite is an abstention.
         grads: Vec<f64>,
     },
+    /// The result of [`Output::Call`](super::Output::Call).
+    Called {
+        /// The job's id.
+        id: u64,
+        /// The function's value. NaN if it has given none.
+        value: f64,
+    },
     /// The result of [`Output::Train`](super::Output::Train).
     Trained(Trained),
     /// The result of [`Output::Compare`](super::Output::Compare).

@@ -134,6 +134,7 @@ impl Protocol {
             }
             Input::Loaded { id, blob } => self.blobs.on_loaded(id, blob, out),
             Input::Gradients { .. }
+            | Input::Called { .. }
             | Input::Compared(_)
             | Input::Distance(_)
             | Input::Validated(_)
@@ -194,14 +195,14 @@ impl Protocol {
         self.deciding.blobs.insert(blob);
     }
 
-    /// Lets the training method work. A segment that names a blob goes to all neighbors at once, because they cannot ask for the
-    /// blob before.
+    /// Lets the training method work. If the others wait for its segment, as they do before they can ask for a
+    /// blob, that goes to all neighbors at once.
     pub(super) fn work(&mut self, now: Time, out: &mut Vec<Output>) {
         while let (method, node) = self.method()
             && method.next_work(node, now, out)
         {
             self.neighbors.note_records();
-            if !self.run.rules.shape.has_blobs {
+            if !self.run.rules.shape.pushes_segments {
                 return;
             }
             self.sign(self.certified(), true, out);

@@ -80,6 +80,9 @@ pub enum Output {
     Compare(Box<Comparison>),
     /// Measure projected gradients, with all changes before this output.
     Measure(Assignment),
+    /// Call a black box, and answer with [`Input::Called`](super::Input::Called). As many calls as the
+    /// node has workers run at once.
+    Call(crate::search::Job),
     /// Move the *trailing model*: a second model that is two heights behind.
     Trail(Trail),
     /// Measure projected gradients with the trailing model. Audits repeat records with the model of their round.
@@ -342,6 +345,15 @@ pub enum Event {
         from: Height,
         /// What the audits say.
         score: Score,
+    },
+    /// A member of a search is excluded, because others have repeated its calls and found other values.
+    OtherFunction {
+        /// The member.
+        member: NodeId,
+        /// The last such value that it has sent.
+        sent: f64,
+        /// What the others have found.
+        found: f64,
     },
     /// Audits found that a member's reports on the others' momenta are false. They no longer count.
     Discredited {

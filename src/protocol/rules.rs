@@ -87,6 +87,8 @@ pub(super) struct Shape {
     pub(super) abstention: Option<u8>,
     /// Whether segments name blobs.
     pub(super) has_blobs: bool,
+    /// Whether a member signs one segment in a height, and sends it to all neighbors at once.
+    pub(super) pushes_segments: bool,
     /// Whether a member's records end a long round. Then they are passed on at once.
     pub(super) has_long_rounds: bool,
     /// Whether members wait while a height is decided. Then votes are passed on at once.

@@ -258,6 +258,16 @@ impl Stopping {
         self
     }
 
+    /// After a height of a search, whose members have reported this time. It may be NaN.
+    pub fn after_time(self, elapsed_s: f32) -> Stopping {
+        Stopping { elapsed_s: self.elapsed_s.max(elapsed_s), ..self }
+    }
+
+    /// With this number of heights. A search knows best when it ends.
+    pub fn with_heights(self, heights: u64) -> Stopping {
+        Stopping { heights, ..self }
+    }
+
     /// The same end, or one after this number of heights if that is sooner.
     pub fn at_most(self, heights: u64) -> Stopping {
         Stopping { heights: self.heights.min(heights), ..self }

@@ -224,7 +224,11 @@ impl Trial {
         let luck = KeyedRng::from_seed("luck", seed, 0).into();
         let mut function = Function { task: self.task, domain: Domain::new(&settings), luck };
         if !self.fixed_width {
-            let adaptive = Adaptive { start: start.clone(), noise: function.noise(&start, seed) };
+            let adaptive = Adaptive {
+                start: start.clone(),
+                noise: function.noise(&start, seed),
+                surrogate: None,
+            };
             settings = settings.adapting(adaptive, self.evaluations, members);
             function.domain = Domain::new(&settings);
         }

@@ -85,6 +85,10 @@ pub trait Trainer {
     fn judge(&mut self, _node: usize, _job: &JudgingJob) -> Opinions {
         Opinions::default()
     }
+    /// The value that the node gives for a call of a search.
+    fn call(&mut self, _node: usize, _job: &rumormill::search::Job) -> f64 {
+        unreachable!("this trainer has no black box")
+    }
     /// How many times as long as a probe a whole forward pass takes.
     fn plain_pass_factor(&self) -> f64 {
         1.0

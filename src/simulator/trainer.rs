@@ -308,6 +308,12 @@ impl Trainer for ModelTrainer {
         lie.unwrap_or_else(|| self.learners[node].repeat(assignment))
     }
 
+    fn call(&mut self, node: usize, job: &rumormill::search::Job) -> f64 {
+        let function = self.learners[node].objective();
+        let value = function.values(std::slice::from_ref(&job.point), &[job.seed])[0];
+        self.lies[node].as_mut().map_or(value, |lie| lie.attacker.tell_call(job, value))
+    }
+
     fn judge(&mut self, node: usize, job: &JudgingJob) -> Opinions {
         match &self.lies[node] {
             None => self.learners[node].judge(job),

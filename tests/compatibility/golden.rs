@@ -465,7 +465,7 @@ impl Pair {
                     let due = self.now + Time::from_millis(2);
                     self.inbox[node].push_back((due, Parcel::Gradients(assignment)));
                 }
-                Output::Distance | Output::Validate(_) | Output::Judge(_) => {
+                Output::Distance | Output::Validate(_) | Output::Judge(_) | Output::Call(_) => {
                     unreachable!("learning rate and length are fixed")
                 }
                 Output::Skip { from, .. } => self.handle(node, Input::SyncFailed { from }),

@@ -170,6 +170,18 @@ impl BlackBoxObjective {
         }
     }
 
+    /// Shows the point of a round to Python's callback, which may end the run with it.
+    fn call_back(&self, function: &Function, round: u64, point: &[f64]) {
+        let recent = function.tally.lock().recent();
+        let Some(parent) = &function.parent else { return };
+        if parent.lock().is_accepted(round, point, recent) {
+            let state = self.domain.state(self.tensors(), &self.domain.coordinates_of(point));
+            let state =
+                function.accepted.get_or_init(|| state.unwrap_or_else(|| self.base.clone()));
+            self.tell(function, state);
+        }
+    }
+
     /// Gives the result to Python, or prints it.
     fn tell(&self, function: &Function, state: &State) {
         let (point, tensors) = (self.domain.point(state), state.layout().named_tensors());
@@ -206,14 +218,13 @@ impl Objective for BlackBoxObjective {
     fn note_round(&self, round: u64, point: &[f64]) {
         let Some(function) = &self.function else { return };
         function.trail.lock().note(round, point);
-        let recent = function.tally.lock().recent();
-        let Some(parent) = &function.parent else { return };
-        if parent.lock().is_accepted(round, point, recent) {
-            let state = self.domain.state(self.tensors(), &self.domain.coordinates_of(point));
-            let state =
-                function.accepted.get_or_init(|| state.unwrap_or_else(|| self.base.clone()));
-            self.tell(function, state);
-        }
+        self.call_back(function, round, point);
+    }
+
+    fn note_best(&self, round: u64, point: &[f64], value: f64) {
+        let Some(function) = &self.function else { return };
+        function.tally.lock().note_best(value);
+        self.call_back(function, round, point);
     }
 
     fn values(&self, points: &[Vec<f64>], seeds: &[u32]) -> Vec<f64> {

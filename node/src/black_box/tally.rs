@@ -1,4 +1,5 @@
-//! Counts the pairs of a black box, and says when too many are dropped or draws.
+//! Counts the pairs of a black box, and says when too many are dropped or draws. In a search, each
+//! single call counts as a pair does.
 
 use std::collections::VecDeque;
 
@@ -23,18 +24,24 @@ pub(super) struct Tally {
     draws: u64,
     streak: u64,
     recent: VecDeque<f64>,
+    /// Whether calls come one by one.
+    are_single: bool,
+    /// The best value of a search.
+    best: Option<f64>,
     /// Why the function is not called any more.
     pub(super) failure: Option<String>,
 }
 
 impl Tally {
-    /// Counts a pair.
+    /// Counts a pair, or a single call.
     pub(super) fn note(&mut self, pair: &[Result<f64, Dropped>]) {
         self.pairs += 1;
+        self.are_single = pair.len() == 1;
         match pair.iter().cloned().collect::<Result<Vec<f64>, Dropped>>() {
             Ok(values) => {
-                (self.streak, self.draws) = (0, self.draws + u64::from(values[0] == values[1]));
-                let mean = (values[0] + values[1]) / 2.0;
+                self.streak = 0;
+                self.draws += u64::from(matches!(values[..], [plus, minus] if plus == minus));
+                let mean = values.iter().sum::<f64>() / values.len() as f64;
                 if mean.is_finite() {
                     self.recent.push_front(mean);
                 }
@@ -47,20 +54,30 @@ impl Tally {
         }
     }
 
+    pub(super) fn note_best(&mut self, value: f64) {
+        self.best = Some(value);
+    }
+
+    /// What it counts, in words.
+    fn counted(&self) -> &'static str {
+        if self.are_single { "calls" } else { "pairs of calls" }
+    }
+
     fn note_dropped(&mut self, Dropped { why, is_stuck }: &Dropped) {
         self.dropped += 1;
         self.streak += if *is_stuck { STREAK_MAX / 2 } else { 1 };
         let Tally { pairs, dropped, .. } = *self;
         if self.streak >= STREAK_MAX || (pairs >= JUDGED_FROM && 2 * dropped > pairs) {
             let which = if 2 * dropped > pairs { "most" } else { "all of the last" };
+            let counted = self.counted();
             self.failure.get_or_insert(format!(
-                "your function {why}, and {which} pairs of calls were dropped ({dropped} of {pairs}); let it return inf \
+                "your function {why}, and {which} {counted} were dropped ({dropped} of {pairs}); let it return inf \
                  for parameters that it cannot take, or give them bounds"
             ));
         } else if dropped == 10_u64.pow(dropped.ilog10()) {
-            warn!(
-                "your function {why}, so this pair of calls is dropped ({dropped} of {pairs} so far)"
-            );
+            let fate =
+                if self.are_single { "call counts as bad" } else { "pair of calls is dropped" };
+            warn!("your function {why}, so this {fate} ({dropped} of {pairs} so far)");
         }
     }
 
@@ -80,13 +97,14 @@ impl Tally {
             self.warn_of_draws();
         }
         if self.dropped > 0 && self.failure.is_none() {
-            warn!("{} of {} pairs of calls were dropped on this machine", self.dropped, self.pairs);
+            let Tally { dropped, pairs, .. } = *self;
+            warn!("{dropped} of {pairs} {} were dropped on this machine", self.counted());
         }
     }
 
-    /// The mean value of the last pairs. It costs no calls, but these were a probe's width away from the model.
+    /// The best value of a search, or else the mean of the last pairs. That costs no calls, but these were a probe's width away from the model.
     pub(super) fn recent(&self) -> f64 {
-        self.recent.iter().sum::<f64>() / self.recent.len() as f64
+        self.best.unwrap_or_else(|| self.recent.iter().sum::<f64>() / self.recent.len() as f64)
     }
 }
 

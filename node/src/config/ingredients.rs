@@ -38,6 +38,9 @@ pub(crate) fn ingredients(
     let probing = gradients.iter().filter(|gradient| **gradient == Gradient::Probe).count();
     let gradients = match gradients.len() - probing {
         _ if manifest.has_scripts() => "computed by each member's script".into(),
+        _ if manifest.surrogate().is_some() => {
+            "CMA-ES with a quadratic model, from single calls".into()
+        }
         _ if manifest.is_black_box() => "SPSA, from pairs of calls".into(),
         0 => "SPSA, from forward passes only".into(),
         _ if probing == 0 => "backward passes".into(),

@@ -9,6 +9,7 @@ use rumormill::consensus::ticket::Revocation;
 use rumormill::model::params::State;
 use rumormill::protocol::message::{Request, Response};
 use rumormill::protocol::{CatchUp, Entry, Input, Offence, Protocol};
+use rumormill::search::Job;
 use tracing::{debug, error, info, warn};
 
 use crate::daemon::compute::trainer::Measured;
@@ -353,6 +354,14 @@ impl Daemon {
             Measured::Judged(opinions) => Input::Judged(opinions),
             Measured::Validated(loss) => Input::Validated(loss),
         })
+    }
+
+    pub(super) fn on_called(&mut self, job: &Job, value: f64) -> Result<(), DaemonError> {
+        if self.compute.trainer.has_void_results() {
+            return Ok(());
+        }
+        let value = self.faults.tell_call(job, value);
+        self.feed(Input::Called { id: job.id, value })
     }
 
     pub(super) fn on_script(&mut self, event: ScriptEvent) -> Result<(), DaemonError> {

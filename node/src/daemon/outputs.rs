@@ -108,6 +108,11 @@ impl Daemon {
                 }
                 self.compute.trainer.measure(assignment);
             }
+            Output::Call(job) => {
+                if let Some(function) = self.compute.trainer.objective() {
+                    self.compute.calls.begin(function, job);
+                }
+            }
             Output::Distance => self.compute.trainer.distance(),
             Output::Validate(taken_back) => self.compute.trainer.validate(taken_back),
             Output::Judge(job) => self.compute.trainer.judge(job),

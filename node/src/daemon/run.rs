@@ -99,6 +99,7 @@ impl Daemon {
                     None => return Err(DaemonError::Compute(self.compute.trainer.failure())),
                 },
                 Some(gram) = self.compute.grams.next() => self.feed(Input::Compared(gram))?,
+                Some((job, value)) = self.compute.calls.next() => self.on_called(&job, value)?,
                 event = self.compute.said.next() => self.on_script(event)?,
                 done = self.disk.next() => self.on_disk(done)?,
                 Some(named) = self.sync.digests.recv() => self.on_named(named)?,

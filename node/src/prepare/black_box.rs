@@ -8,7 +8,10 @@ use rumormill::aggregation::Rule;
 use rumormill::data::shard::Shards;
 use rumormill::model::objective::{ModelSpec, Objective};
 use rumormill::run::continuation::Continuation;
-use rumormill::run::manifest::{ADAPTIVE_MAX, Adaptive, BlackBox, Founders, Manifest, MethodKind};
+use rumormill::run::manifest::{
+    ADAPTIVE_MAX, Adaptive, BlackBox, Founders, Manifest, MethodKind, Surrogate,
+};
+use rumormill::search::differ;
 use rumormill::subspace::black_box::Domain;
 use rumormill::subspace::black_box::noise::NOISE_MAX;
 
@@ -50,14 +53,6 @@ const CALLS_PER_TRIED: u64 = 50;
 
 /// Seconds for starting the nodes, their last decision, and writing the model.
 const START_AND_END_S: f64 = 0.3;
-
-/// Machines compute with different precision. So their values may differ by this fraction of the
-/// value. This is a guess.
-const VALUE_TOLERANCE: f64 = 0.002;
-
-/// They may also differ by this fraction of the typical change over one sigma, which matters where
-/// the value is near zero. This is a guess, too.
-const CHANGE_TOLERANCE: f64 = 0.01;
 
 impl Inputs {
     /// The number of calls that a node makes at once, if this many share the machine. Each has at least the two of a pair.
@@ -114,14 +109,35 @@ impl RunDescription {
         Ok(start)
     }
 
-    /// The settings for this number of calls by these members. Probes adapt unless the user has fixed the rate.
-    fn settings(&self, start: &Start, noise: f64, calls: u64, members: usize) -> Result<BlackBox> {
+    /// The settings for this number of calls by these members, each of which takes `call_s` seconds.
+    /// Probes adapt unless the user has fixed the rate.
+    fn settings(
+        &self,
+        start: &Start,
+        noise: f64,
+        calls: u64,
+        members: usize,
+        call_s: f64,
+    ) -> Result<BlackBox> {
         let settings = start.settings(self.sigma, calls, members)?;
         if self.step.size().is_some() || start.values.len() > ADAPTIVE_MAX {
             return Ok(settings);
         }
-        let start = Domain::new(&settings).coordinates_of(&start.values);
-        Ok(settings.adapting(Adaptive { start, noise }, calls, members))
+        let domain = Domain::new(&settings);
+        let may_search = noise == 0.0 && !self.asks_for_pairs();
+        let surrogate = if may_search { Surrogate::choose(domain.free(), call_s) } else { None };
+        let start = domain.coordinates_of(&start.values);
+        Ok(settings.adapting(Adaptive { start, noise, surrogate }, calls, members))
+    }
+
+    /// Whether the user has given a flag that only pairs of calls have a use for.
+    fn asks_for_pairs(&self) -> bool {
+        self.method.is_some()
+            || self.selection.is_some()
+            || self.redundancy.is_some()
+            || self.staleness.is_some()
+            || self.rounds_per_height.is_some()
+            || self.decay_from.is_some()
     }
 
     /// Makes a run that minimizes the function after `--`. `nodes` of its nodes share this machine.
@@ -139,7 +155,7 @@ impl RunDescription {
         let function =
             self.inputs.function(nodes, self.seconds)?.context("name a program after --")?;
         let start = self.start(&function)?;
-        let untried = self.settings(&start, NOISE_MAX, EVALUATIONS, members)?;
+        let untried = self.settings(&start, NOISE_MAX, EVALUATIONS, members, 0.0)?;
         let domain = Domain::new(&untried);
         let base = start.base(&domain)?;
         let mut objective = BlackBoxObjective {
@@ -184,7 +200,7 @@ impl RunDescription {
         let black_box = BlackBox {
             evaluations: evaluations.unwrap_or(0),
             reserved: function.counts()[0] + last_calls as u64,
-            ..self.settings(&start, noise, calls, members)?
+            ..self.settings(&start, noise, calls, members, function.call_s())?
         };
         let (pairs, seeds) = (f64::from(black_box.pairs), objective.seeds as u32);
         let loaded = loaded(
@@ -276,7 +292,7 @@ pub(super) fn load(file: &RunFile) -> Result<Loaded> {
     let first = objective.values_at(&objective.base, 1).pop();
     if let (Some(own), Ok(theirs)) = (first, run.data_hash.parse()) {
         ensure!(
-            !is_other_value(own, theirs, 2f64.powi(run.subspace.scale_exponent)),
+            !differ(own, theirs, 2f64.powi(run.subspace.scale_exponent)),
             "at the first parameters and seed 0, your function gives {own}, but the creator's gives {theirs}; use the same \
              function, data and versions. If its values depend on the machine, the creator must make a new run with --audits 0"
         );
@@ -284,34 +300,9 @@ pub(super) fn load(file: &RunFile) -> Result<Loaded> {
     Ok(loaded(objective, run.data_hash.clone()))
 }
 
-/// Whether two machines' values differ by more than rounding. `change` is the function's typical
-/// change over one sigma. A call that gave no number proves nothing.
-fn is_other_value(own: f64, theirs: f64, change: f64) -> bool {
-    (own - theirs).abs() > VALUE_TOLERANCE * own.abs().min(theirs.abs()) + CHANGE_TOLERANCE * change
-}
-
 fn loaded(objective: BlackBoxObjective, data_hash: String) -> Loaded {
     let (dataset, base) =
         (Arc::new(dataset(Some("function"), Vec::new(), [1, 0])), objective.base.clone());
     let task = TrainingTask::new(Arc::new(objective), &dataset, base);
     Loaded { dataset, data_hash, spec: ModelSpec::BlackBox, task }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn only_rounding_may_set_two_machines_apart() {
-        for (own, theirs, change, is_other) in [
-            (75.0, 75.1, 1.0, false),
-            (75.0, 76.0, 1.0, true),
-            (1e-9, 0.0, 1.0, false),
-            (1e-9, 2e-9, 1e-9, true),
-            (f64::INFINITY, 75.0, 1.0, true),
-            (f64::NAN, 75.0, 1.0, false),
-        ] {
-            assert_eq!(is_other_value(own, theirs, change), is_other, "{own} and {theirs}");
-        }
-    }
 }

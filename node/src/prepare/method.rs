@@ -204,6 +204,11 @@ pub(crate) fn statement(manifest: &Manifest) -> String {
     if let Some(own) = &manifest.black_box {
         let calls = Some(own.evaluations).filter(|calls| *calls > 0);
         let calls = calls.map(|calls| format!(", with {calls} calls in all")).unwrap_or_default();
+        if own.surrogate().is_some() {
+            return format!(
+                "members send one byte per call, and fit a model of the function to all of them{calls}"
+            );
+        }
         return format!(
             "members call the function in mirrored pairs, and send one byte per pair{calls}"
         );

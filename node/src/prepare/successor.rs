@@ -101,7 +101,7 @@ impl RunDescription {
             && let Some(calls) = self.evaluations
         {
             black_box.evaluations = calls;
-            next.rounds = calls / 2;
+            next.rounds = black_box.rounds_max();
         }
     }
 }

@@ -199,6 +199,11 @@ pub trait Objective: Any + Send + Sync {
         vec![f64::NAN; points.len()]
     }
 
+    /// Tells a black box the best point and value that its search has found before a round.
+    fn note_best(&self, round: u64, point: &[f64], value: f64) {
+        let _ = (round, point, value);
+    }
+
     /// Tells a black box the point around which this node measures in a round.
     fn note_round(&self, round: u64, point: &[f64]) {
         let _ = (round, point);

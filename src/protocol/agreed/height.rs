@@ -5,6 +5,7 @@ use std::sync::Arc;
 use bincode::{Decode, Encode};
 
 use super::projected::{EstimatorOutcome, ProjectedOutcome, ProjectedSettings};
+use super::search::SearchOutcome;
 use crate::base::id::{Origin, Round};
 use crate::consensus::ledger::SegmentLimits;
 use crate::protocol::decided::decision::TakenBack;
@@ -40,6 +41,8 @@ pub(in crate::protocol) struct HeightSettings {
 pub(in crate::protocol) enum MethodSettings {
     Projected(Box<ProjectedSettings>),
     Sparse(SparseSettings),
+    /// A search needs none, since each call names its plan.
+    Search,
 }
 
 /// Why a method can rely on finding its own part.
@@ -112,6 +115,7 @@ pub(in crate::protocol) struct HeightOutcome {
 pub(in crate::protocol) enum MethodOutcome {
     Projected(ProjectedOutcome),
     Sparse(SparseOutcome),
+    Search(SearchOutcome),
 }
 
 impl HeightOutcome {
@@ -130,16 +134,31 @@ impl HeightOutcome {
         self.present.get(origin.index()) == Some(&true)
     }
 
-    /// Whether it has something large that only the next height needs.
-    pub(in crate::protocol) fn has_momenta(&self) -> bool {
-        let MethodOutcome::Projected(own) = &self.method else { return false };
-        own.defense.momenta.is_some() || !own.defense.dossiers.is_empty()
+    /// The search's part, if the run has one.
+    pub(in crate::protocol) fn search(&self) -> Option<&SearchOutcome> {
+        let MethodOutcome::Search(own) = &self.method else { return None };
+        Some(own)
     }
 
-    pub(in crate::protocol) fn drop_momenta(&mut self) {
-        if let MethodOutcome::Projected(own) = &mut self.method {
-            own.defense.momenta = None;
-            own.defense.dossiers = Vec::new();
+    /// Whether it has something large that only the next height needs.
+    pub(in crate::protocol) fn has_large_parts(&self) -> bool {
+        match &self.method {
+            MethodOutcome::Projected(own) => {
+                own.defense.momenta.is_some() || !own.defense.dossiers.is_empty()
+            }
+            MethodOutcome::Sparse(_) => false,
+            MethodOutcome::Search(own) => own.search.is_some(),
+        }
+    }
+
+    pub(in crate::protocol) fn drop_large_parts(&mut self) {
+        match &mut self.method {
+            MethodOutcome::Projected(own) => {
+                own.defense.momenta = None;
+                own.defense.dossiers = Vec::new();
+            }
+            MethodOutcome::Sparse(_) => {}
+            MethodOutcome::Search(own) => own.search = None,
         }
     }
 
@@ -154,6 +173,11 @@ impl HeightOutcome {
         match &mut self.method {
             MethodOutcome::Projected(own) => own.defense.forget(place),
             MethodOutcome::Sparse(own) => own.forget(place),
+            MethodOutcome::Search(own) => {
+                if let Some(search) = &mut own.search {
+                    Arc::make_mut(search).forget(place);
+                }
+            }
         }
         let attended = self.attendance.as_mut().and_then(|own| own.members.get_mut(place.index()));
         attended.map(std::mem::take);
@@ -175,17 +199,21 @@ impl HeightOutcome {
             && (0.0..=LEARNING_RATE_MAX).contains(&self.learning_rate_next)
             && self.present.len().max(self.credits.len()) <= roster_len
             && match (&self.method, &manifest.sparse) {
-                (MethodOutcome::Projected(own), None) => own.is_plausible(manifest, roster_len),
+                (MethodOutcome::Search(own), None) => own.is_plausible(manifest, roster_len),
+                (MethodOutcome::Projected(own), None) => {
+                    manifest.surrogate().is_none() && own.is_plausible(manifest, roster_len)
+                }
                 (MethodOutcome::Sparse(own), Some(sparse)) => own.is_plausible(sparse, roster_len),
                 _ => false,
             }
     }
 }
 
-/// Members that are excluded from now on, with their audit scores.
-pub(in crate::protocol) type Exclusions = Vec<(Origin, Score)>;
+/// Members that are excluded from now on, with their audit scores if the method has such.
+pub(in crate::protocol) type Exclusions = Vec<(Origin, Option<Score>)>;
 
 /// What a method concludes from a decided height.
+#[derive(Clone)]
 pub(in crate::protocol) struct Conclusion {
     pub(in crate::protocol) outcome: HeightOutcome,
     /// The bytes that stand for the height's update in the chain digest.

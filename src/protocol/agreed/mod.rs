@@ -4,3 +4,4 @@
 
 pub(super) mod height;
 pub(super) mod projected;
+pub(super) mod search;

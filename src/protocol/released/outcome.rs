@@ -280,6 +280,7 @@ impl Encode for Released<&HeightOutcome> {
         let (first, sparse) = match &outcome.method {
             MethodOutcome::Projected(own) => (Flat::from(own.clone()), None),
             MethodOutcome::Sparse(own) => (blank(&outcome.present), Some(own)),
+            MethodOutcome::Search(_) => return Err(EncodeError::Other("no release had a search")),
         };
         (outcome.height, &first.quotas, first.exponent_next, outcome.learning_rate_next)
             .encode(encoder)?;

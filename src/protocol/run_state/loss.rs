@@ -1,11 +1,14 @@
 //! What follows from the losses and times that members report: rollbacks, and the end of the run.
 
+use std::sync::Arc;
+
 use super::state::RunState;
 use crate::protocol::agreed::height::{LEARNING_RATE_MAX, LEARNING_RATE_MIN};
 use crate::run::guard::{Guard, Rollback};
 use crate::run::manifest::Manifest;
 use crate::run::stopping::{Report, Stopping};
 use crate::run::{relative_loss, script_loss};
+use crate::search::Search;
 
 /// What follows from the loss and the time that members have reported in a height.
 pub(in crate::protocol) struct Watched {
@@ -101,7 +104,19 @@ impl RunState {
 
     /// The calls of a black box in all certified heights.
     pub fn calls(&self) -> u64 {
-        self.last().and_then(|last| last.estimator()?.black_box()).map_or(0, |last| last.calls)
+        let Some(last) = self.last() else { return 0 };
+        let of_pairs = last.estimator().and_then(|it| it.black_box()).map(|it| it.calls);
+        last.search().map(|it| it.calls).or(of_pairs).unwrap_or(0)
+    }
+
+    /// The least value that a search has confirmed.
+    pub fn best_value(&self) -> Option<f64> {
+        self.last()?.search()?.value
+    }
+
+    /// The search after the certified heights, if the run has one.
+    pub fn search(&self) -> Option<&Arc<Search>> {
+        self.last()?.search()?.search.as_ref()
     }
 
     /// What is known about divergence, if the run watches for it.

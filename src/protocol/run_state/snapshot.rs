@@ -79,7 +79,7 @@ impl Snapshot {
     pub fn of_end(state: &RunState) -> Snapshot {
         let chains = [state.chain()].into();
         let mut state = RunState { decisions: VecDeque::new(), chains, ..state.clone() };
-        state.drop_momenta();
+        state.drop_large_parts();
         Snapshot { state, heights: Vec::new() }
     }
 

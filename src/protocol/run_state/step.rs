@@ -67,7 +67,7 @@ impl RunState {
             next.failed_audits.remove(&place);
             outcome.forget(place);
         }
-        next.drop_momenta();
+        next.drop_large_parts();
         next.outcomes.push_back(Arc::new(outcome));
         for origin in self.removed(block).chain(next.departed(rules)) {
             Arc::make_mut(&mut next.roster).retire(origin, Height(effective));
@@ -86,10 +86,10 @@ impl RunState {
         next
     }
 
-    /// Drops the members' momenta from the last outcome. They are large, and only the next height needs them.
-    pub(super) fn drop_momenta(&mut self) {
-        if let Some(last) = self.outcomes.back_mut().filter(|last| last.has_momenta()) {
-            Arc::make_mut(last).drop_momenta();
+    /// Drops what only the next height needs from the last outcome, such as the members' momenta.
+    pub(super) fn drop_large_parts(&mut self) {
+        if let Some(last) = self.outcomes.back_mut().filter(|last| last.has_large_parts()) {
+            Arc::make_mut(last).drop_large_parts();
         }
     }
 

@@ -2,6 +2,7 @@
 
 mod choice;
 pub(super) mod projected;
+mod search;
 pub(super) mod sparse;
 
 pub use choice::Training;

@@ -32,6 +32,13 @@ const PAIRS_MAX: u64 = 64;
 /// A short run has fewer than the usual pairs, so that it has this number of rounds.
 const ROUNDS_MIN: u64 = 25;
 
+/// The seconds of a fit, divided by the third power of its terms.
+const FIT_S: f64 = 4e-10;
+
+/// A fit may take this part of a call's time, or this number of seconds.
+const FIT_PART: f64 = 0.05;
+const FIT_ALLOWED_S: f64 = 0.005;
+
 /// The first learning rate, in units of sigma.
 pub const FIRST_RATE: f64 = 0.25;
 
@@ -72,6 +79,40 @@ pub struct Adaptive {
     pub start: Vec<f64>,
     /// The function's noise there, relative to its slopes, as the creator has measured it.
     pub noise: f64,
+    /// The model of its [search](crate::search). Absent if members call the function in pairs.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub surrogate: Option<Surrogate>,
+}
+
+/// The terms of the quadratic model that a search fits.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum Surrogate {
+    /// A square for each axis of the distribution.
+    Diagonal,
+    /// All products of two parameters.
+    Full,
+}
+
+impl Surrogate {
+    /// The most free parameters that it can have. Its work for a height grows with their third
+    /// power, or with their sixth.
+    pub fn parameters_max(self) -> usize {
+        match self {
+            Surrogate::Diagonal => 64,
+            Surrogate::Full => 32,
+        }
+    }
+
+    /// The model for so many free `parameters`, if a call takes `call_s` seconds. `None` if they are
+    /// too many for a search.
+    pub fn choose(parameters: usize, call_s: f64) -> Option<Surrogate> {
+        let terms = ((parameters + 1) * (parameters + 2) / 2) as f64;
+        let is_quick = terms * terms * terms * FIT_S <= (FIT_PART * call_s).max(FIT_ALLOWED_S);
+        let fits = |surrogate: &Surrogate| parameters <= surrogate.parameters_max();
+        let full = Some(Surrogate::Full).filter(|it| is_quick && fits(it));
+        full.or(Some(Surrogate::Diagonal).filter(fits))
+    }
 }
 
 /// The list of an engine tuner with which a run has begun. The result is written in the same form, with the same last column.
@@ -157,6 +198,17 @@ impl BlackBox {
         BlackBox { adaptive: Some(adaptive), ..self }
     }
 
+    /// The model of its search, if it has one.
+    pub fn surrogate(&self) -> Option<Surrogate> {
+        self.adaptive.as_ref()?.surrogate
+    }
+
+    /// The most rounds that its calls can take. Some of a search have none.
+    pub fn rounds_max(&self) -> u64 {
+        let is_limited = self.evaluations > 0 && self.surrogate().is_none();
+        if is_limited { self.evaluations / 2 } else { 1 << 32 }
+    }
+
     /// The settings of a run that goes on from this model.
     pub fn continued_from(mut self, model: &State) -> BlackBox {
         if let Some((adaptive, start)) = self.adaptive.as_mut().zip(model.doubles()) {
@@ -190,7 +242,7 @@ impl BlackBox {
             "must cover {parameters} parameters, each with a min that is at most its max"
         );
         require!(
-            self.adaptive.as_ref().is_none_or(|Adaptive { start, noise }| {
+            self.adaptive.as_ref().is_none_or(|Adaptive { start, noise, .. }| {
                 start.len() as u64 == parameters
                     && start.len() <= ADAPTIVE_MAX
                     && start.iter().all(|coordinate| coordinate.is_finite())
@@ -208,8 +260,8 @@ impl Manifest {
     pub fn with_black_box(self, black_box: BlackBox) -> Manifest {
         Manifest {
             model: BLACK_BOX.into(),
-            rounds: if black_box.evaluations > 0 { black_box.evaluations / 2 } else { 1 << 32 },
-            rounds_per_height: 4,
+            rounds: black_box.rounds_max(),
+            rounds_per_height: if black_box.surrogate().is_some() { 1 } else { 4 },
             step_24: (FIRST_RATE * f64::from(1 << 24)) as u32,
             subspace: Subspace {
                 slots_per_round: PAGE_SLOTS as u32,
@@ -229,6 +281,11 @@ impl Manifest {
     /// Whether the run minimizes a black box with probes that adapt.
     pub fn has_adaptive_probes(&self) -> bool {
         self.black_box.as_ref().is_some_and(|settings| settings.adaptive.is_some())
+    }
+
+    /// The model of the run's [search](crate::search), if it has one.
+    pub fn surrogate(&self) -> Option<Surrogate> {
+        self.black_box.as_ref()?.surrogate()
     }
 
     pub(super) fn check_black_box(&self) -> Result<(), ManifestError> {
@@ -256,6 +313,19 @@ impl Manifest {
         );
         let parameters = own.sigma.iter().map(|(count, _)| u64::from(*count)).sum();
         own.check_additions(parameters)?;
+        if let Some(surrogate) = own.surrogate() {
+            let is_free = |bounds: &Bounds| bounds.min.is_none() || bounds.min != bounds.max;
+            let free = own.bounds_of_each().take(parameters as usize).filter(is_free).count();
+            let most = surrogate.parameters_max();
+            require!(
+                (1..=most).contains(&free)
+                    && self.rounds_per_height == 1
+                    && !self.compares_members()
+                    && !self.is_of_earlier_release(),
+                "black_box.adaptive.surrogate",
+                "needs 1 to {most} free parameters, one round in a height, and no aggregation rule"
+            );
+        }
         check_ranges(&[
             ("black_box.sigma", parameters, 1, BLACK_BOX_PARAMETERS_MAX as u64),
             ("black_box.evaluations", own.evaluations, 0, 1 << 40),

@@ -14,7 +14,7 @@ mod wire;
 
 pub use black_box::{
     ADAPTIVE_MAX, Adaptive, BLACK_BOX_PARAMETERS_MAX, BlackBox, Bounds, EngineList, FIRST_RATE,
-    LOW_NOISE, NOISE_MAX,
+    LOW_NOISE, NOISE_MAX, Surrogate,
 };
 pub use check::ManifestError;
 pub(crate) use check::require;

@@ -105,6 +105,10 @@ impl<T: Trainer> Simulation<T> {
                     let rows = job.losses() as u64 * u64::from(job.rows);
                     self.compute_rows(node, passes.ceil() as u64, rows, Input::Judged(opinions));
                 }
+                Output::Call(job) => {
+                    let value = self.trainer.call(node, &job);
+                    self.compute(node, 1, Input::Called { id: job.id, value });
+                }
                 Output::Distance => {
                     let distance = self.trainer.distance(node);
                     self.compute_rows(node, 1, 0, Input::Distance(distance));

@@ -36,6 +36,11 @@ impl Axis {
         Axis { sigma, min, max, is_whole: bounds.whole }
     }
 
+    /// Its least and its highest value. They may be infinite.
+    pub fn bounds(&self) -> std::ops::RangeInclusive<f64> {
+        self.min..=self.max
+    }
+
     /// Whether the parameter has only one value.
     pub fn is_fixed(&self) -> bool {
         self.min == self.max

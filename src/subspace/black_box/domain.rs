@@ -86,6 +86,11 @@ impl Domain {
         self.values(coordinates, || NEAREST)
     }
 
+    /// The parameters at these coordinates.
+    pub fn parameters(&self, coordinates: &[f64]) -> Vec<f64> {
+        self.values(coordinates.to_vec(), || NEAREST)
+    }
+
     /// The coordinates at an offset from the start. It has an entry for each free parameter, in sigmas.
     pub fn at_offset(&self, offset: impl IntoIterator<Item = f64>) -> Vec<f64> {
         let mut coordinates = self.start.clone().unwrap_or_default();
@@ -197,7 +202,7 @@ mod tests {
     fn twins_have_the_same_points_also_where_they_are_rounded() {
         let whole = Bounds { whole: true, ..Bounds::default() };
         let settings = BlackBox::new(&[0.3; 2], 1000, 1).with_bounds(&[whole; 2]).adapting(
-            Adaptive { start: vec![5.0, 7.0], noise: 0.0 },
+            Adaptive { start: vec![5.0, 7.0], noise: 0.0, surrogate: None },
             1000,
             1,
         );

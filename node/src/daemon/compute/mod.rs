@@ -21,6 +21,7 @@ use crate::prepare::task::TrainingTask;
 use crate::script::Session;
 use crate::script::message::Said;
 use rumormill::learner::script::ScriptEvent;
+mod calls;
 pub(crate) mod evaluation;
 mod queue;
 pub mod script;
@@ -45,6 +46,7 @@ impl Compute {
             said,
             script,
             grams: Grams::default(),
+            calls: calls::Calls::default(),
             gradient,
             shards,
             labels,
@@ -168,6 +170,7 @@ pub(crate) struct Compute {
     pub(crate) said: ScriptLines,
     pub(crate) script: Option<Arc<Session>>,
     pub(crate) grams: Grams,
+    pub(crate) calls: calls::Calls,
     /// How this node measures.
     pub(crate) gradient: Gradient,
     pub(crate) shards: Shards,

@@ -46,6 +46,8 @@ pub(crate) struct Faults {
     logged: Option<Fault>,
     pub(super) saboteur: Option<ProtocolAttack>,
     socket_attack: Option<SocketAttack>,
+    /// How it lies about the calls of a search.
+    caller: Option<Attacker>,
     /// When a slow reader read last.
     pub(super) read_at: Instant,
 }
@@ -62,6 +64,7 @@ impl Faults {
             logged: None,
             saboteur: None,
             socket_attack: None,
+            caller: None,
             read_at,
         }
     }
@@ -134,6 +137,7 @@ impl Faults {
         let (Some(lab), Some(fault)) = (&self.lab, self.fault) else {
             compute.trainer.measure_with(None);
             (self.logged, self.saboteur, self.socket_attack) = (None, None, None);
+            self.caller = None;
             return Ok(());
         };
         let me = protocol.id();
@@ -149,6 +153,7 @@ impl Faults {
             }
             false => None,
         };
+        self.caller = value_attack.as_ref().map(|attack| attack.attacker.clone());
         let saboteur = (!fault.kind.is_value()).then(|| {
             let rng = rng("rumormill v1 saboteur");
             let run = protocol.rules().genesis_id;
@@ -167,6 +172,11 @@ impl Faults {
             warn!("{} misbehaves on request: {what}", self.name);
         }
         Ok(())
+    }
+
+    /// The value that the node sends for a call of a search.
+    pub(crate) fn tell_call(&mut self, job: &rumormill::search::Job, value: f64) -> f64 {
+        self.caller.as_mut().map_or(value, |liar| liar.tell_call(job, value))
     }
 
     pub(crate) fn besiege(&mut self, protocol: &Protocol, peers: &Peers) {

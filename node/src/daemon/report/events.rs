@@ -86,6 +86,13 @@ impl Reports {
                     names.of(origin).unwrap_or_else(|| name_of(origin)), score.auditors, score.correlation
                 ));
             }
+            Event::OtherFunction { member, sent, found } => {
+                self.tell_once(&format!(
+                    "{} is excluded, and its calls are forgotten: its function differs from that of the run. For the same parameters, it \
+                     gave {sent:?} instead of {found:?}. Compare your versions and data",
+                    names.of(member).unwrap_or_else(|| name_of(member))
+                ));
+            }
             Event::Discredited { judge } => {
                 self.tell_once(&format!(
                     "{} no longer judges the others: more members than may lie have repeated its reports, and found other bytes",

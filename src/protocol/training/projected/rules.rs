@@ -63,6 +63,7 @@ impl MethodRules for ProjectedRules {
             looked_back: by_updates + manifest.revocable(),
             abstention: Some(lb8::ABSTAIN),
             has_blobs: false,
+            pushes_segments: false,
             has_long_rounds: manifest.has_local_steps(),
             direct_neighbors_max: 0,
             history_patience: HISTORY_PATIENCE,

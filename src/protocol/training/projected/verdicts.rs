@@ -129,7 +129,7 @@ pub(in crate::protocol) fn judge(
             && strictness.excludes(&found, origin, &score)
             && !state.failed_audits().contains_key(&origin)
         {
-            exclusions.push((origin, score));
+            exclusions.push((origin, Some(score)));
         }
     }
     let has_failed = |origin: &Origin| {

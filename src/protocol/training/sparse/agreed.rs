@@ -47,6 +47,7 @@ impl MethodRules for SparseRules {
             looked_back: 2,
             abstention: None,
             has_blobs: true,
+            pushes_segments: true,
             has_long_rounds: true,
             waits_for_decisions: true,
             direct_neighbors_max: fit.direct_neighbors_max.into(),

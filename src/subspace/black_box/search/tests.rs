@@ -8,7 +8,7 @@ use crate::subspace::black_box::normalized;
 type Lie = fn(f64) -> f64;
 
 fn minimize(f: impl Fn(&[f64]) -> f64, lie: Option<Lie>, faulty: usize, seed: u64) -> Search {
-    let adaptive = Adaptive { start: vec![0.0; 10], noise: 0.0 };
+    let adaptive = Adaptive { start: vec![0.0; 10], noise: 0.0, surrogate: None };
     let settings = BlackBox::new(&[1.0; 10], 4000, 4).adapting(adaptive, 4000, 4);
     let manifest = Manifest { seed, ..Manifest::template() }.with_black_box(settings);
     let (draws, members) = (manifest.draws(), [0, 1, 2, 3].map(Origin));

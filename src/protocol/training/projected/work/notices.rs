@@ -60,6 +60,7 @@ impl ProjectedTraining {
     fn convict(&mut self, deciding: &Deciding, exclusions: &Exclusions, out: &mut Vec<Output>) {
         let (state, from) = (deciding.state(), Height(deciding.certified() + 1));
         for &(origin, score) in exclusions {
+            let Some(score) = score else { continue };
             self.convicted.insert(origin, score.correlation);
             let origin = state.roster().id(origin).copied().unwrap_or(NodeId([0; 32]));
             out.push(Output::Event(Event::Convicted { origin, from, score }));

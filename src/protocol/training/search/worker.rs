@@ -1,0 +1,209 @@
+//! Which calls this node makes, and the results that are not certified yet.
+
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::sync::Arc;
+
+use crate::base::id::Origin;
+use crate::base::time::Time;
+use crate::search::record::{CALLS_MAX, Place, Record};
+use crate::search::{Candidate, Coded, Job, Plan, Problem, Search};
+
+/// A call is cheap if it takes less than this number of seconds. A node then waits for each decision,
+/// since that takes about as long, and calls from an older plan teach less.
+const CHEAP_S: f64 = 0.02;
+
+/// With cheap calls, all members together make at least this number in a height. Fewer would teach no
+/// more.
+const BATCH_MIN: usize = 4;
+
+/// With other calls, each worker may be this number of calls ahead of the decisions.
+const AHEAD_MAX: usize = 16;
+
+/// The usual time of a call is the median of this number.
+const TIMES: usize = 7;
+
+/// What a call is for.
+enum Task {
+    New { plan: Arc<Plan>, index: u16, candidate: Candidate },
+    Repeat { serial: u64 },
+}
+
+/// What it has given.
+enum Finished {
+    New { plan: u64, index: u16, coded: Coded },
+    Repeat { serial: u64, value: f64 },
+}
+
+/// What a member knows when it begins a call.
+#[derive(Clone, Copy)]
+pub(super) struct Moment<'a> {
+    pub problem: &'a Problem,
+    pub search: &'a Search,
+    pub me: Origin,
+    /// The number of members that are expected to work.
+    pub active: usize,
+    /// Whether new calls may begin, and not only repetitions.
+    pub has_time: bool,
+}
+
+pub(super) struct Worker {
+    /// The number of calls that run at once.
+    workers: usize,
+    /// The calls under way by their ids, each with its beginning.
+    running: BTreeMap<u64, (Task, Time)>,
+    next_id: u64,
+    /// From the oldest on.
+    finished: VecDeque<Finished>,
+    /// The plan of its last new call, and the number of its calls in that.
+    row: (u64, u16),
+    /// The serial numbers of the open cases that it has begun to repeat.
+    repeated: BTreeSet<u64>,
+    times: VecDeque<Time>,
+}
+
+impl Worker {
+    pub(super) fn new(workers: usize) -> Worker {
+        Worker {
+            workers: workers.max(1),
+            running: BTreeMap::new(),
+            next_id: 0,
+            finished: VecDeque::new(),
+            row: (0, 0),
+            repeated: BTreeSet::new(),
+            times: VecDeque::new(),
+        }
+    }
+
+    /// The usual seconds of a call. They are zero before the first one has ended.
+    pub(super) fn call_s(&self) -> f64 {
+        let mut times: Vec<Time> = self.times.iter().copied().collect();
+        times.sort_unstable();
+        times.get(times.len().saturating_sub(1) / 2).map_or(0.0, |time| time.as_secs_f64())
+    }
+
+    pub(super) fn running(&self) -> usize {
+        self.running.len()
+    }
+
+    /// The number of results that are not certified.
+    pub(super) fn finished(&self) -> usize {
+        self.finished.len()
+    }
+
+    /// The number of calls for which it wants a height.
+    pub(super) fn share(&self, Moment { problem, search, active, .. }: Moment<'_>) -> usize {
+        let batch = search.batch(problem).max(BATCH_MIN).div_ceil(active.max(1));
+        let least = if self.call_s() < CHEAP_S { batch } else { 1 };
+        least.max(self.workers).min(CALLS_MAX)
+    }
+
+    /// What it would call next, if anything.
+    fn next_task(&self, moment: Moment<'_>) -> Option<Option<u64>> {
+        let Moment { problem, search, me, active, has_time } = moment;
+        if self.running.len() >= self.workers {
+            return None;
+        }
+        let mut asked = search.cases().iter().filter(|case| case.awaits(me));
+        if let Some(case) = asked.find(|case| !self.repeated.contains(&case.serial())) {
+            return Some(Some(case.serial()));
+        }
+        let ahead =
+            if self.call_s() < CHEAP_S { self.share(moment) } else { AHEAD_MAX * self.workers };
+        let allowed = search.calls_left(problem).div_ceil(active.max(1) as u64).min(ahead as u64);
+        let has_room = ((self.running.len() + self.finished.len()) as u64) < allowed;
+        let has_place = self.row != (search.plan().number(), u16::MAX);
+        (has_time && has_room && has_place).then_some(None)
+    }
+
+    /// Whether it could begin a call.
+    pub(super) fn has_task(&self, moment: Moment<'_>) -> bool {
+        self.next_task(moment).is_some()
+    }
+
+    /// Begins the next call, if there is one. The job lacks its rounds.
+    pub(super) fn begin(&mut self, moment: Moment<'_>, now: Time) -> Option<Job> {
+        let Moment { problem: Problem { space, .. }, search, me, .. } = moment;
+        let plan = search.plan();
+        let (point, seed, task) = if let Some(serial) = self.next_task(moment)? {
+            let case = search.cases().iter().find(|case| case.serial() == serial)?;
+            self.repeated.insert(serial);
+            (space.parameters(case.point()), case.seed(), Task::Repeat { serial })
+        } else {
+            let index = if self.row.0 == plan.number() { self.row.1 } else { 0 };
+            self.row = (plan.number(), index + 1);
+            let candidate = plan.candidate(space, me, index);
+            let (point, seed) = (space.parameters(&candidate.point), candidate.seed);
+            (point, seed, Task::New { plan: Arc::clone(plan), index, candidate })
+        };
+        self.next_id += 1;
+        self.running.insert(self.next_id, (task, now));
+        Some(Job {
+            id: self.next_id,
+            point,
+            seed,
+            round: 0,
+            rounds: 0,
+            best: search.best().map(|best| (space.parameters(best.point()), best.value)),
+            usual: plan.usual_value(),
+        })
+    }
+
+    /// Takes the `value` of a call. Returns whether that was a repetition, or `None` if it is unknown.
+    pub(super) fn finish(&mut self, id: u64, value: f64, now: Time) -> Option<bool> {
+        let (task, began) = self.running.remove(&id)?;
+        self.times.push_front(now.since(began));
+        self.times.truncate(TIMES);
+        let is_repetition = matches!(task, Task::Repeat { .. });
+        self.finished.push_back(match task {
+            Task::Repeat { serial } => Finished::Repeat { serial, value },
+            Task::New { plan, index, candidate } => {
+                Finished::New { plan: plan.number(), index, coded: plan.encode(&candidate, value) }
+            }
+        });
+        Some(is_repetition)
+    }
+
+    /// Drops the results whose plans no longer count, and returns their number.
+    pub(super) fn drop_outdated(&mut self, search: &Search) -> usize {
+        let before = self.finished.len();
+        self.finished.retain(|finished| match *finished {
+            Finished::New { plan, .. } => {
+                search.plan_of(plan as u8).is_some_and(|known| known.number() == plan)
+            }
+            Finished::Repeat { .. } => true,
+        });
+        before - self.finished.len()
+    }
+
+    /// A record of its oldest results, and their number.
+    pub(super) fn record(&self) -> (Record, usize) {
+        let mut record = Record::default();
+        let mut calls = Vec::new();
+        for finished in self.finished.iter().take(CALLS_MAX) {
+            match *finished {
+                Finished::New { plan, index, coded } => {
+                    calls.push((Place { plan: plan as u8, index }, coded));
+                }
+                Finished::Repeat { serial, value } => record.repeats.push((serial, value)),
+            }
+        }
+        calls.sort_by_key(|(place, _)| *place);
+        for (place, coded) in calls {
+            record.add(place, coded);
+        }
+        record.is_busy = !self.running.is_empty() || self.finished.len() > CALLS_MAX;
+        (record, self.finished.len().min(CALLS_MAX))
+    }
+
+    /// Forgets this `count` of its oldest results, which are certified.
+    pub(super) fn note_certified(&mut self, count: usize) {
+        self.finished.drain(..count);
+    }
+
+    /// Forgets the cases that no longer wait for `me`.
+    pub(super) fn follow(&mut self, search: &Search, me: Origin) {
+        let is_open =
+            |serial: &u64| search.cases().iter().any(|it| it.serial() == *serial && it.awaits(me));
+        self.repeated.retain(is_open);
+    }
+}
