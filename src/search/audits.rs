@@ -21,14 +21,12 @@ const RECENT_EACH: usize = 8;
 /// No more repetitions than these are saved up, or owed.
 const CREDIT_MAX: f64 = 32.0;
 
-/// The best call that more members have confirmed than may lie.
+/// The call that is the result of a search.
 #[derive(Clone, Debug, PartialEq, Encode, Decode)]
 pub struct Best {
     call: Arc<Call>,
     /// Its value.
     pub value: f64,
-    /// Whether only its caller has vouched for it.
-    is_alone: bool,
     /// The restarts before it was confirmed.
     pub(super) restarts: u32,
 }
@@ -63,7 +61,10 @@ enum Turn {
 #[derive(Clone, Debug, Default, PartialEq, Encode, Decode)]
 pub(super) struct Audits {
     pub cases: Vec<Case>,
-    pub best: Option<Best>,
+    /// The best call that more members have confirmed than may lie.
+    confirmed: Option<Best>,
+    /// A better one, from a time in which nobody could lie.
+    trusted: Option<Best>,
     /// The repetitions that the calls so far have earned, minus those that were asked for.
     credit: f64,
     turn: Turn,
@@ -78,8 +79,16 @@ pub(super) struct Subjects<'a> {
 }
 
 impl Audits {
+    pub(super) fn best(&self) -> Option<&Best> {
+        self.trusted.as_ref().or(self.confirmed.as_ref())
+    }
+
     pub(super) fn best_value(&self) -> f64 {
-        self.best.as_ref().map_or(f64::INFINITY, |best| best.value)
+        self.best().map_or(f64::INFINITY, |best| best.value)
+    }
+
+    fn confirmed_value(&self) -> f64 {
+        self.confirmed.as_ref().map_or(f64::INFINITY, |best| best.value)
     }
 
     /// Adds the repetitions that some calls have earned.
@@ -87,18 +96,19 @@ impl Audits {
         self.credit = (self.credit + repetitions).clamp(-CREDIT_MAX, CREDIT_MAX);
     }
 
-    /// The lowest call that would be better than the best one, and has not had its audit.
+    /// The lowest call that would be better than the confirmed one, and has not had its audit.
     pub(super) fn claim(&self, members: &[Member]) -> Option<Arc<Call>> {
         let claims = members.iter().filter(|member| !member.is_lowest_audited);
         let lowest = claims.min_by(|a, b| a.lowest_value().total_cmp(&b.lowest_value()))?;
-        lowest.lowest.clone().filter(|call| call.value() < self.best_value())
+        lowest.lowest.clone().filter(|call| call.value() < self.confirmed_value())
     }
 
     /// Takes the lowest claim as it is, in a run in which nobody may lie.
     pub(super) fn trust_claim(&mut self, subjects: &Subjects<'_>) {
-        if let Some(call) = self.claim(subjects.members) {
+        let claim = self.claim(subjects.members);
+        if self.trusted.as_ref().map(|best| &best.call) != claim.as_ref() {
             let restarts = subjects.descent.restarts();
-            self.best = Some(Best { value: call.value(), call, is_alone: true, restarts });
+            self.trusted = claim.map(|call| Best { value: call.value(), call, restarts });
         }
     }
 
@@ -122,6 +132,7 @@ impl Audits {
                         caller.lowest.as_ref().is_some_and(|it| it.serial == case.serial());
                     if case.is_best && is_lowest {
                         caller.lowest = None;
+                        self.trusted = None;
                     }
                 }
             }
@@ -157,10 +168,9 @@ impl Audits {
         let is_true = case.call.estimate.is_some_and(|estimate| case.agrees(estimate, value));
         if !is_true {
             subjects.descent.correct(case.serial(), exact);
-            if let Some(best) = self.best.as_mut().filter(|it| it.call.serial == case.serial()) {
-                best.value = value;
-            }
         }
+        self.trusted
+            .take_if(|best| case.is_best || (!is_true && best.call.serial == case.serial()));
         let caller = &mut subjects.members[case.call.member.index()];
         if let Some(lowest) = caller.lowest.as_mut().filter(|it| it.serial == case.serial())
             && (case.is_best || !is_true)
@@ -168,10 +178,9 @@ impl Audits {
             Arc::make_mut(lowest).estimate = Some(exact);
             caller.is_lowest_audited = case.is_best;
         }
-        if case.is_best && value < self.best_value() {
+        if case.is_best && value < self.confirmed_value() {
             let restarts = subjects.descent.restarts();
-            self.best =
-                Some(Best { call: Arc::clone(&case.call), value, is_alone: false, restarts });
+            self.confirmed = Some(Best { call: Arc::clone(&case.call), value, restarts });
         }
     }
 
@@ -179,7 +188,7 @@ impl Audits {
     fn forget(&mut self, member: Origin, subjects: &mut Subjects<'_>) {
         subjects.descent.forget(member);
         subjects.members[member.index()].lowest = None;
-        self.best.take_if(|best| best.is_alone && best.call.member == member);
+        self.trusted.take_if(|best| best.call.member == member);
         self.forget_cases_of(member);
     }
 
@@ -205,9 +214,11 @@ impl Audits {
                     || case.testimonies().count() > 1
                     || subjects.members[case.call.member.index()].is_doubted()
             });
-            self.audit(self.claim(subjects.members), true, subjects);
         } else if self.credit >= 1.0 {
             self.take_turn(bench, subjects);
+        }
+        if bench.faulty > 0 && (is_ending || self.trusted.is_some()) {
+            self.audit(self.claim(subjects.members), true, subjects);
         }
         for case in &mut self.cases {
             if let Verdict::Open(count) = case.verdict(bench) {
@@ -231,7 +242,7 @@ impl Audits {
                 self.most_surprising(subjects, bench.members.iter().min_by_key(waited).copied())
             }
         };
-        self.audit(call, turn == Turn::Best, subjects);
+        self.audit(call, turn == Turn::Best && bench.faulty > 0, subjects);
     }
 
     /// The most surprising of the last calls that are newer than their member's last audit, of `one`
@@ -266,7 +277,7 @@ impl Audits {
 
     /// Its calls, and the members that its cases name.
     pub(super) fn is_plausible(&self, is_possible: impl Fn(&Call) -> bool, members: usize) -> bool {
-        self.best.as_ref().is_none_or(|best| is_possible(&best.call))
+        self.confirmed.iter().chain(&self.trusted).all(|best| is_possible(&best.call))
             && self.cases.iter().all(|case| {
                 is_possible(&case.call) && case.testimonies().all(|it| it.0.index() < members)
             })

@@ -196,7 +196,7 @@ impl Case {
     /// Two members have no majority. If the caller gets its own value again, their functions differ,
     /// and that of the earlier member counts.
     fn value_of_senior(&self, bench: &Bench<'_>) -> Option<f64> {
-        let &[senior, _] = bench.members else { return None };
+        let (&[senior, _], 0) = (bench.members, bench.faulty) else { return None };
         let repeated = |member| self.testimonies().skip(1).find(|it| it.0 == member).map(|it| it.1);
         let again = repeated(self.call.member)?;
         self.agrees(self.call.estimate?, again.value).then_some(repeated(senior)?.value)

@@ -5,21 +5,25 @@
 //! candidate = mean + step · stretch · √covariance · z,      z ~ N(0, I)
 //! ```
 //!
-//! `stretch` is diagonal. It keeps whole numbers changing, as the margin of Hamano et al. (2022) does.
+//! `stretch` has the size of each coordinate, and the covariance only their correlations. So whole
+//! numbers can keep changing while the others converge, as with the margin of Hamano et al. (2022).
 //! Candidates may come from an earlier distribution or from the model, so long steps are shortened
 //! (Hansen 2011).
 
 use bincode::{Decode, Encode};
 
 use super::matrix::{Matrix, add, difference, dot, is_finite, norm, scale};
-use super::space::Space;
+use super::space::{Space, gaussian};
 use crate::base::sample::KeyedRng;
 
 /// The covariance's eigenvalues are at most this far apart.
 const CONDITION_MAX: f64 = 1e14;
 
-/// A distribution is spent if its longest axis is outside this range, in sigmas.
-const LENGTHS: std::ops::Range<f64> = 1e-12..1e30;
+/// A distribution is spent if its width is outside this range, in sigmas.
+const WIDTHS: std::ops::Range<f64> = 1e-12..1e30;
+
+/// A whole number is near its least deviation below this multiple of that.
+const NEAR_LEAST: f64 = 1.4;
 
 /// The curvatures of one bend count as at most this far apart.
 const BEND_CONDITION_MAX: f64 = 1e4;
@@ -48,12 +52,7 @@ impl Normal {
     }
 
     pub(super) fn draw(&self, rng: &mut KeyedRng) -> Vec<f64> {
-        // Box and Muller's method. `libm` has the same bits on every system.
-        let gaussian = |_| {
-            let radius = (-2.0 * libm::log(1.0 - rng.unit_f64())).sqrt();
-            radius * libm::cos(std::f64::consts::TAU * rng.unit_f64())
-        };
-        self.candidate(&(0..self.mean.len()).map(gaussian).collect::<Vec<_>>())
+        self.candidate(&self.mean.iter().map(|_| gaussian(rng)).collect::<Vec<_>>())
     }
 
     /// A Hessian in the standard coordinates of an `other` distribution, in those of this one.
@@ -125,12 +124,11 @@ pub(super) struct Cma {
 }
 
 impl Cma {
-    /// A round distribution about zero, with this standard deviation.
-    pub(super) fn new(space: &Space, step: f64) -> Cma {
+    /// A round distribution about a `mean`, with this standard deviation.
+    pub(super) fn new(space: &Space, mean: Vec<f64>, step: f64) -> Cma {
         let zeros = vec![0.0; space.len()];
         let identity = Matrix::identity(space.len());
-        let normal =
-            Normal { mean: zeros.clone(), forward: identity.clone(), backward: identity.clone() };
+        let normal = Normal { mean, forward: identity.clone(), backward: identity.clone() };
         let mut cma = Cma {
             normal,
             step,
@@ -177,10 +175,10 @@ impl Cma {
         for (weight, step) in rates.weights.iter().zip(&steps) {
             add(&mut mean_step, weight.max(0.0), step);
         }
-        let mean = self.normal.candidate(&mean_step);
-        self.normal.mean =
-            space.dimensions.iter().zip(mean).map(|(it, mean)| it.confined(mean)).collect();
-        self.extend_paths(&rates, &mean_step);
+        let mean = space.confined(&self.normal.candidate(&mean_step));
+        // A push against a bound must not lengthen the steps.
+        self.extend_paths(&rates, &self.normal.standard(&mean));
+        self.normal.mean = mean;
 
         let all: f64 = rates.weights.iter().sum();
         self.covariance.scale(1.0 - rates.rank_one - rates.rank_mu * all);
@@ -223,7 +221,8 @@ impl Cma {
     pub(super) fn bend(&mut self, space: &Space, hessian: &Matrix, part: f64) {
         let eigen = hessian.eigen();
         let largest = eigen.values.iter().fold(0.0, |most, value| value.abs().max(most));
-        if !largest.is_normal() || !hessian.is_finite(space.len()) {
+        // A bend would widen the other coordinates by what a whole number cannot give up.
+        if self.has_narrow_whole(space) || !largest.is_normal() || !hessian.is_finite(space.len()) {
             return;
         }
         let log = |value: f64| libm::log((value.abs() / largest).max(1.0 / BEND_CONDITION_MAX));
@@ -232,23 +231,38 @@ impl Cma {
         self.decompose(space);
     }
 
+    /// Whether a whole number is about as narrow as it may be.
+    fn has_narrow_whole(&self, space: &Space) -> bool {
+        let mut all = space.dimensions.iter().zip(&self.stretch);
+        all.any(|(dimension, stretch)| self.step * stretch < NEAR_LEAST * dimension.deviation_min())
+    }
+
+    /// Moves the sizes of the coordinates from the covariance into the stretch, and limits them.
+    fn normalize(&mut self, space: &Space) {
+        let sizes: Vec<f64> = (0..space.len()).map(|at| self.covariance[at][at].sqrt()).collect();
+        let correlation = |row: usize, it: usize| self.covariance[row][it] / sizes[row] / sizes[it];
+        self.covariance = Matrix::from_fn(space.len(), correlation);
+        for (at, dimension) in space.dimensions.iter().enumerate() {
+            self.shape_path[at] /= sizes[at];
+            self.stretch[at] =
+                dimension.limited(self.step * self.stretch[at] * sizes[at]) / self.step;
+        }
+    }
+
     /// Makes the distribution that of the covariance and the step size.
     fn decompose(&mut self, space: &Space) {
+        self.normalize(space);
         let eigen = self.covariance.eigen();
         let largest = eigen.values.iter().copied().fold(0.0, f64::max);
         let least = largest / CONDITION_MAX;
         self.root = eigen.map(|value| value.max(least).sqrt());
         let inverse = eigen.map(|value| 1.0 / value.max(least).sqrt());
-        for (at, dimension) in space.dimensions.iter().enumerate() {
-            let deviation = self.step * self.stretch[at] * norm(&self.root[at]);
-            self.stretch[at] *= dimension.limited(deviation) / deviation;
-        }
         let width = |at: usize| self.step * self.stretch[at];
         let side = space.len();
         self.normal.forward = Matrix::from_fn(side, |row, it| width(row) * self.root[row][it]);
         self.normal.backward =
             Matrix::from_fn(side, |it, column| inverse[it][column] / width(column));
-        self.is_spent = !LENGTHS.contains(&(self.step * largest.sqrt()))
+        self.is_spent = !WIDTHS.contains(&self.width())
             || eigen.values.iter().any(|value| *value < least)
             || !self.is_plausible(side);
     }

@@ -45,6 +45,9 @@ const NEEDLESS: f64 = 1e-3;
 /// The number of calls from which the next values are expected.
 const EXPECTED_FROM: usize = 16;
 
+/// If so many of these are infinite, the descent is at a wall. A model would lead into that.
+const WALL_CALLS: usize = 3;
+
 #[derive(Clone, Debug, PartialEq, Encode, Decode)]
 pub(super) struct Descent {
     restarts: u32,
@@ -53,8 +56,8 @@ pub(super) struct Descent {
     calls: VecDeque<Arc<Call>>,
     /// How many of them the distribution has not learned from.
     unused: usize,
-    /// The median value of each of the last generations.
-    medians: VecDeque<f64>,
+    /// The lower quartile of each of the last generations. Beside a wall, their medians are infinite.
+    quartiles: VecDeque<f64>,
 }
 
 /// What a descent has made of a height's calls.
@@ -74,10 +77,15 @@ pub(super) struct Occasion {
     pub record: f64,
 }
 
-fn median(values: impl Iterator<Item = f64>) -> Option<f64> {
+/// The value below which one in so many `parts` of them are.
+fn quantile(values: impl Iterator<Item = f64>, parts: usize) -> Option<f64> {
     let mut values: Vec<f64> = values.collect();
     values.sort_by(f64::total_cmp);
-    values.get(values.len() / 2).copied()
+    values.get(values.len() / parts).copied()
+}
+
+fn median(values: impl Iterator<Item = f64>) -> Option<f64> {
+    quantile(values, 2)
 }
 
 /// Kendall's rank correlation of some pairs. Equal values count for nothing.
@@ -95,10 +103,13 @@ fn rank_correlation(pairs: &[(f64, f64)]) -> f64 {
 }
 
 impl Descent {
-    /// One that begins at the start, this `width` wide.
-    pub(super) fn new(space: &Space, restarts: u32, width: f64) -> Descent {
-        let cma = Cma::new(space, width);
-        Descent { restarts, cma, calls: VecDeque::new(), unused: 0, medians: VecDeque::new() }
+    /// The first one, which begins at the start and is this `width` wide.
+    pub(super) fn first(space: &Space, width: f64) -> Descent {
+        Descent::new(Cma::new(space, vec![0.0; space.len()], width), 0)
+    }
+
+    fn new(cma: Cma, restarts: u32) -> Descent {
+        Descent { restarts, cma, calls: VecDeque::new(), unused: 0, quartiles: VecDeque::new() }
     }
 
     pub(super) fn restarts(&self) -> u32 {
@@ -145,7 +156,7 @@ impl Descent {
     pub(super) fn forget(&mut self, member: Origin) {
         self.unused = self.calls().take(self.unused).filter(|it| it.member != member).count();
         self.calls.retain(|call| call.member != member);
-        self.medians.clear();
+        self.quartiles.clear();
     }
 
     /// Learns from the calls that were added, and restarts if it is stuck. `best` is the run's best
@@ -167,26 +178,31 @@ impl Descent {
             _ => return fit,
         }
         self.unused = 0;
-        self.medians.extend(median(self.last_values(population)));
+        self.quartiles.extend(quantile(self.last_values(population), 4));
         // As in pycma, the patience grows with the generations that the covariance needs.
         let patience = 10 + 30 * space.len() / population;
-        self.medians.drain(..self.medians.len().saturating_sub(2 * patience));
+        self.quartiles.drain(..self.quartiles.len().saturating_sub(2 * patience));
         let kept = terms.calls_max(space.len()).max(3 * population);
         self.calls.drain(..self.calls.len().saturating_sub(kept));
         if self.stagnates(patience) || self.is_flat(3 * population, best) || self.cma.is_spent() {
-            *self = Descent::new(space, self.restarts.saturating_add(1), 1.0);
+            let cma = Cma::new(space, space.anywhere(rng), 1.0);
+            *self = Descent::new(cma, self.restarts.saturating_add(1));
             return Fit::default();
         }
         fit
     }
 
     fn fit(&self, space: &Space, terms: Terms) -> Fit {
+        if self.last_values(EXPECTED_FROM).filter(|it| it.is_infinite()).count() >= WALL_CALLS {
+            return Fit::default();
+        }
         let last = self.calls().take(terms.calls_max(space.len()));
         let finite = last.map(|call| (&call.point[..], call.value())).filter(|it| it.1.is_finite());
-        let model = Model::fit(self.cma.normal(), terms, finite.collect());
+        let model = Model::fit(space, self.cma.normal(), terms, finite.collect());
         let is_trusted = model.as_ref().is_some_and(|model| {
             let last = self.calls().take(self.unused.clamp(RANKED, 4 * RANKED));
-            let pairs: Vec<_> = last.map(|it| (model.height(&it.point), it.value())).collect();
+            let pairs: Vec<_> =
+                last.map(|it| (model.height(space, &it.point), it.value())).collect();
             self.calls.len() > space.len() + 2 && rank_correlation(&pairs) >= TRUST
         });
         Fit { model, is_trusted }
@@ -209,7 +225,7 @@ impl Descent {
         let size = (IMAGINED * self.population(space) as f64) as usize;
         let mut drawn: Vec<_> = self.calls().take(self.unused).map(|it| it.drawn.clone()).collect();
         drawn.resize_with(size.max(self.unused), || self.cma.normal().draw(rng));
-        let with_height = |drawn: Vec<f64>| (model.height(&space.rounded(&drawn)), drawn);
+        let with_height = |drawn: Vec<f64>| (model.height(space, &space.rounded(&drawn)), drawn);
         let mut ranked: Vec<_> = drawn.into_iter().map(with_height).collect();
         ranked.sort_by(|a, b| a.0.total_cmp(&b.0));
         self.cma.tell(space, &ranked.into_iter().map(|(_, drawn)| drawn).collect::<Vec<_>>());
@@ -220,9 +236,9 @@ impl Descent {
 
     /// Whether its last generations of this number were no better than as many before.
     fn stagnates(&self, generations: usize) -> bool {
-        let medians = self.medians.iter().copied();
-        self.medians.len() == 2 * generations
-            && median(medians.clone().skip(generations)) >= median(medians.take(generations))
+        let quartiles = self.quartiles.iter().copied();
+        self.quartiles.len() == 2 * generations
+            && median(quartiles.clone().skip(generations)) >= median(quartiles.take(generations))
     }
 
     fn is_flat(&self, calls: usize, best: f64) -> bool {
@@ -246,6 +262,11 @@ impl Descent {
             expectation: self.expectation(),
             record,
         }
+    }
+
+    /// How far its last values are apart.
+    pub(super) fn spread(&self) -> f64 {
+        self.expectation().map_or(0.0, |it| it.spread)
     }
 
     fn expectation(&self) -> Option<Expectation> {

@@ -31,8 +31,10 @@ pub struct Member {
     pub false_values: u64,
     /// Whether it is excluded, and its calls are forgotten.
     pub is_convicted: bool,
-    /// What its record of the last height has said. `None` if there was none.
-    pub status: Option<Status>,
+    /// What its last record has said.
+    pub status: Status,
+    /// The number of heights since that record.
+    pub absent: u32,
     doubt: f32,
     /// The serial number of its last call that was audited, or zero.
     pub(super) audited: u64,
@@ -42,8 +44,14 @@ pub struct Member {
 }
 
 impl Member {
-    pub(super) fn works(&self) -> bool {
-        !self.is_convicted && self.status.is_some_and(|status| status != Status::Resting)
+    /// One that is expected to work.
+    pub(super) fn new() -> Member {
+        Member { status: Status::Working, ..Member::default() }
+    }
+
+    /// Whether it has said that it works, within this number of the last `heights`.
+    pub(super) fn works(&self, heights: u32) -> bool {
+        !self.is_convicted && self.status != Status::Resting && self.absent < heights
     }
 
     /// Counts a call, and returns whether the search takes it.

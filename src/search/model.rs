@@ -5,6 +5,7 @@ use bincode::{Decode, Encode};
 
 use super::cma::Normal;
 use super::matrix::{Matrix, add, dot, is_finite, norm, scale};
+use super::space::Space;
 
 /// A model needs this many times as many calls as it has terms.
 const CALLS_PER_TERM: f64 = 1.1;
@@ -83,7 +84,12 @@ pub(super) struct Model {
 impl Model {
     /// The model with the `most` terms or fewer that fits some `calls`, each a point and a finite
     /// value. `None` if they are too few, or too far apart for floats.
-    pub(super) fn fit(frame: &Normal, most: Terms, mut calls: Vec<(&[f64], f64)>) -> Option<Model> {
+    pub(super) fn fit(
+        space: &Space,
+        frame: &Normal,
+        most: Terms,
+        mut calls: Vec<(&[f64], f64)>,
+    ) -> Option<Model> {
         let n = frame.mean().len();
         calls.sort_by(|a, b| a.1.total_cmp(&b.1));
         calls.truncate(((FITTED_PART * calls.len() as f64) as usize).max(most.calls_min(n)));
@@ -96,7 +102,10 @@ impl Model {
         let mut values = Vec::with_capacity(calls.len());
         for (rank, (point, value)) in calls.iter().enumerate() {
             let weight = FIRST_WEIGHT - (FIRST_WEIGHT - 1.0) * rank as f64 / calls.len() as f64;
-            for (column, term) in columns.iter_mut().zip(terms.at(&frame.standard(point))) {
+            for (column, term) in columns
+                .iter_mut()
+                .zip(terms.at(&frame.standard(&space.modelled(point, frame.mean()))))
+            {
                 column.push(weight * term);
             }
             values.push(weight * (value - base));
@@ -107,13 +116,14 @@ impl Model {
     }
 
     /// Its value at a point.
-    pub(super) fn guess(&self, point: &[f64]) -> f64 {
-        self.base + self.height(point)
+    pub(super) fn guess(&self, space: &Space, point: &[f64]) -> f64 {
+        self.base + self.height(space, point)
     }
 
     /// That value, minus a constant.
-    pub(super) fn height(&self, point: &[f64]) -> f64 {
-        dot(&self.terms.at(&self.frame.standard(point)), &self.coefficients)
+    pub(super) fn height(&self, space: &Space, point: &[f64]) -> f64 {
+        let standard = self.frame.standard(&space.modelled(point, self.frame.mean()));
+        dot(&self.terms.at(&standard), &self.coefficients)
     }
 
     fn hessian(&self) -> Matrix {

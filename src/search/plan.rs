@@ -30,7 +30,7 @@ pub struct Plan {
     pub(super) choices: u32,
     /// The member whose first point is not drawn, with that point.
     pub(super) first: Option<(Origin, Vec<f64>)>,
-    /// `None` while too few values are known. All are exact then.
+    /// `None` if all values are exact.
     pub(super) expectation: Option<Expectation>,
     /// A value below this one is exact.
     pub(super) record: f64,
@@ -106,7 +106,7 @@ impl Plan {
         let drawn = first.map_or_else(|| self.choose(space, &mut rng), |(_, point)| point.clone());
         let point = space.rounded(&drawn);
         let guess =
-            self.model.as_ref().map(|model| model.guess(&point)).filter(|it| it.is_finite());
+            self.model.as_ref().map(|model| model.guess(space, &point)).filter(|it| it.is_finite());
         Candidate { drawn, point, seed, guess }
     }
 
@@ -114,7 +114,7 @@ impl Plan {
         let Some(model) = &self.model else { return self.normal.draw(rng) };
         let draw = |_| {
             let drawn = self.normal.draw(rng);
-            (model.height(&space.rounded(&drawn)), drawn)
+            (model.height(space, &space.rounded(&drawn)), drawn)
         };
         let best = (0..self.choices).map(draw).min_by(|a, b| a.0.total_cmp(&b.0));
         best.expect("there are choices").1
@@ -131,11 +131,6 @@ impl Plan {
     /// The middle of the last values, if there are any.
     pub fn usual_value(&self) -> Option<f64> {
         self.expectation.map(|it| it.least + it.spread)
-    }
-
-    /// How far the last values are apart.
-    pub(super) fn spread(&self) -> f64 {
-        self.expectation.map_or(0.0, |it| it.spread)
     }
 
     /// How a `value` of a call travels. NaN stands for a call that has failed.

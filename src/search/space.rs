@@ -1,10 +1,15 @@
 //! The coordinates of a search. There is one for each free parameter, in sigmas from its start.
 
+use crate::base::sample::KeyedRng;
 use crate::run::manifest::BlackBox;
 use crate::subspace::black_box::{Axis, Domain};
 
 /// The least standard deviation of a whole number. A twentieth of the candidates then change it.
 const WHOLE_DEVIATION_MIN: f64 = 0.25;
+
+/// Its standard deviation grows to at most this part of a parameter's range. Wider candidates would
+/// fold back so often that they mislead.
+const RANGE_PART_MAX: f64 = 0.25;
 
 /// What a search must know of a parameter, in the parameter's own units.
 #[derive(Clone, Copy, Debug)]
@@ -18,6 +23,7 @@ pub(super) struct Dimension {
     pub max: f64,
     /// Whether it is a whole number.
     pub is_whole: bool,
+    axis: Axis,
 }
 
 impl Dimension {
@@ -31,27 +37,57 @@ impl Dimension {
     }
 
     /// The coordinate at which the function is called in place of this one.
-    pub(super) fn rounded(&self, coordinate: f64) -> f64 {
+    fn rounded(&self, coordinate: f64) -> f64 {
         if !self.is_whole {
             return coordinate;
         }
         self.coordinate(self.at(coordinate).round().clamp(self.min, self.max))
     }
 
-    /// Where the mean may be in place of this coordinate. Beyond its bounds, a whole number would
-    /// never change again. Other parameters fold back.
-    pub(super) fn confined(&self, coordinate: f64) -> f64 {
-        if !self.is_whole {
+    /// The coordinate that a model gets, if its candidates are about a `mean`. Far from the bounds, it
+    /// is that of the folded parameter, in which the function is smoother. Near one, it is the
+    /// coordinate itself, in which a minimum at that bound is smooth.
+    fn modelled(&self, coordinate: f64, mean: f64) -> f64 {
+        let straight = self.axis.straight();
+        if self.is_whole
+            || straight.contains(&self.at(coordinate))
+            || !straight.contains(&self.at(mean))
+        {
             return coordinate;
         }
-        coordinate.clamp(self.coordinate(self.min), self.coordinate(self.max))
+        self.coordinate(self.axis.value(self.at(coordinate), 0.0))
+    }
+
+    /// Where the mean may be in place of this coordinate. Beyond its bounds, a whole number would
+    /// never change again, and another parameter folds back.
+    fn confined(&self, coordinate: f64) -> f64 {
+        let beyond = if self.is_whole { 0.0 } else { self.axis.overshoot() };
+        coordinate.clamp(self.coordinate(self.min - beyond), self.coordinate(self.max + beyond))
+    }
+
+    /// Its least standard deviation.
+    pub(super) fn deviation_min(&self) -> f64 {
+        if self.is_whole { WHOLE_DEVIATION_MIN / self.sigma } else { 0.0 }
     }
 
     /// The standard deviation that it has in place of this one.
     pub(super) fn limited(&self, deviation: f64) -> f64 {
-        let least = if self.is_whole { WHOLE_DEVIATION_MIN / self.sigma } else { 0.0 };
-        deviation.min((self.max - self.min) / 2.0 / self.sigma).max(least)
+        let most = (RANGE_PART_MAX * (self.max - self.min) / self.sigma).max(1.0);
+        deviation.min(most).max(self.deviation_min())
     }
+
+    /// A coordinate for a restart: anywhere between two bounds, or else about a sigma from the start.
+    fn anywhere(&self, rng: &mut KeyedRng) -> f64 {
+        let range = self.max - self.min;
+        let near = self.confined(gaussian(rng));
+        if range.is_finite() { self.coordinate(self.min + range * rng.unit_f64()) } else { near }
+    }
+}
+
+/// A standard normal number, by Box and Muller's method. `libm` has the same bits on every system.
+pub(super) fn gaussian(rng: &mut KeyedRng) -> f64 {
+    let radius = (-2.0 * libm::log(1.0 - rng.unit_f64())).sqrt();
+    radius * libm::cos(std::f64::consts::TAU * rng.unit_f64())
 }
 
 /// The parameters of a run.
@@ -72,7 +108,14 @@ impl Space {
             let (min, max) = axis.bounds().into_inner();
             let start = if axis.is_whole { parameter } else { *coordinate };
             let Axis { sigma, is_whole, .. } = *axis;
-            (!axis.is_fixed()).then_some(Dimension { start, sigma, min, max, is_whole })
+            (!axis.is_fixed()).then_some(Dimension {
+                start,
+                sigma,
+                min,
+                max,
+                is_whole,
+                axis: *axis,
+            })
         };
         let all = domain.axes().iter().zip(&start).zip(domain.parameters(&start));
         Space { dimensions: all.filter_map(dimension).collect(), domain, start }
@@ -86,6 +129,22 @@ impl Space {
     /// The point at which the function is called in place of a `candidate`.
     pub(super) fn rounded(&self, candidate: &[f64]) -> Vec<f64> {
         self.dimensions.iter().zip(candidate).map(|(it, at)| it.rounded(*at)).collect()
+    }
+
+    /// The coordinates that a model gets for a `point`, if its candidates are about a `mean`.
+    pub(super) fn modelled(&self, point: &[f64], mean: &[f64]) -> Vec<f64> {
+        let all = self.dimensions.iter().zip(point).zip(mean);
+        all.map(|((dimension, at), mean)| dimension.modelled(*at, *mean)).collect()
+    }
+
+    /// Where the distribution's mean may be in place of this one.
+    pub(super) fn confined(&self, mean: &[f64]) -> Vec<f64> {
+        self.dimensions.iter().zip(mean).map(|(it, at)| it.confined(*at)).collect()
+    }
+
+    /// A point at which the search begins anew.
+    pub(super) fn anywhere(&self, rng: &mut KeyedRng) -> Vec<f64> {
+        self.dimensions.iter().map(|dimension| dimension.anywhere(rng)).collect()
     }
 
     /// The model's coordinates at a point. An empty point is the start.

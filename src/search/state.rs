@@ -21,6 +21,12 @@ use crate::run::manifest::{FIRST_RATE, Manifest, Surrogate};
 /// A call counts while its plan is among this number of the last ones.
 const PLANS: usize = 32;
 
+/// A member is asked to repeat calls until it has been away for this number of heights.
+const ASKED_HEIGHTS: u32 = 3;
+
+/// It counts for the number of possible liars much longer, since a leader can leave out records.
+const COUNTED_HEIGHTS: u32 = 32;
+
 /// At its end, a run waits this number of heights for calls that are under way.
 const LAST_CALLS_HEIGHTS: u32 = 16;
 
@@ -57,11 +63,6 @@ impl Problem {
     fn has_audits(&self) -> bool {
         self.manifest.subspace.audit_permille > 0
     }
-
-    /// How many of so many working members must confirm a best value besides its caller.
-    pub fn confirmations(&self, working: usize) -> usize {
-        if self.has_audits() { self.manifest.faulty_of(working) } else { 0 }
-    }
 }
 
 /// A search.
@@ -87,7 +88,7 @@ impl Search {
     pub fn first(problem: &Problem) -> Search {
         // A run that continues another one begins as narrow as that has ended.
         let width = (problem.manifest.first_learning_rate() / FIRST_RATE).min(1.0);
-        let descent = Descent::new(&problem.space, 0, width);
+        let descent = Descent::first(&problem.space, width);
         let seed = problem.rng(0).next_u64();
         let occasion = Occasion { number: 0, seed, holder: None, record: f64::INFINITY };
         let first = Some((Origin(0), vec![0.0; problem.space.len()]));
@@ -120,7 +121,7 @@ impl Search {
 
     /// The result so far. `None` stands for the start.
     pub fn best(&self) -> Option<&Best> {
-        self.audits.best.as_ref()
+        self.audits.best()
     }
 
     /// What it knows of each origin.
@@ -128,10 +129,16 @@ impl Search {
         &self.members
     }
 
-    /// The members that have worked in the last height, in order.
+    /// The members that work, in order.
     pub fn working(&self) -> Vec<Origin> {
         let all = (0..).map(Origin).zip(&self.members);
-        all.filter(|(_, member)| member.works()).map(|(origin, _)| origin).collect()
+        all.filter(|(_, member)| member.works(ASKED_HEIGHTS)).map(|(origin, _)| origin).collect()
+    }
+
+    /// How many members may lie. So many must confirm a best value besides its caller.
+    pub fn faulty(&self, problem: &Problem) -> usize {
+        let counted = self.members.iter().filter(|member| member.works(COUNTED_HEIGHTS)).count();
+        if problem.has_audits() { problem.manifest.faulty_of(counted) } else { 0 }
     }
 
     /// The number of times that it has begun anew.
@@ -163,8 +170,7 @@ impl Search {
 
     /// The calls that are left, without those that may be under way and those for the result.
     fn budget(&self, problem: &Problem) -> u64 {
-        let working = self.working().len();
-        let reserved = working.saturating_sub(1) + problem.confirmations(working);
+        let reserved = self.working().len().saturating_sub(1) + self.faulty(problem);
         let spent = self.calls().saturating_add(reserved as u64);
         problem.calls_max.map_or(u64::MAX, |most| most.saturating_sub(spent))
     }
@@ -183,9 +189,9 @@ impl Search {
         roster_len: usize,
         records: &[(Origin, Record)],
     ) -> Vec<Conviction> {
-        self.members.resize_with(roster_len.max(self.members.len()), Member::default);
+        self.members.resize_with(roster_len.max(self.members.len()), Member::new);
         for member in &mut self.members {
-            member.status = None;
+            member.absent = member.absent.saturating_add(1);
         }
         let first = self.serial;
         let mut callers = Vec::new();
@@ -208,13 +214,14 @@ impl Search {
         let has_all_calls = self.ending > if is_busy { LAST_CALLS_HEIGHTS } else { 0 };
         self.is_over |= has_all_calls
             && self.audits.cases.is_empty()
-            && self.audits.claim(&self.members).is_none();
+            && (self.faulty(problem) == 0 || self.audits.claim(&self.members).is_none());
         convictions
     }
 
     fn take(&mut self, problem: &Problem, origin: Origin, record: &Record) {
         let member = &mut self.members[origin.index()];
-        member.status = Some(record.status);
+        member.status = record.status;
+        member.absent = 0;
         for &(serial, value) in &record.repeats {
             let is_asked = |case: &&mut Case| case.serial() == serial && case.awaits(origin);
             if let Some(case) = self.audits.cases.iter_mut().find(is_asked) {
@@ -255,10 +262,9 @@ impl Search {
     /// Whether no new calls are to begin after a height.
     fn is_ending(&self, problem: &Problem, height: u64) -> bool {
         let working = self.working();
-        let is_late =
-            |origin: &&Origin| self.members[origin.index()].status == Some(Status::OutOfTime);
+        let is_late = |origin: &&Origin| self.members[origin.index()].status == Status::OutOfTime;
         let heights = problem.manifest.heights();
-        let confirms = problem.confirmations(working.len()) > 0;
+        let confirms = self.faulty(problem) > 0;
         let kept = if confirms { CONFIRMING_HEIGHTS.min(heights / 2) } else { 0 };
         self.budget(problem) == 0
             || 2 * working.iter().filter(is_late).count() > working.len()
@@ -266,10 +272,9 @@ impl Search {
     }
 
     fn audit(&mut self, problem: &Problem, height: u64) -> Vec<Conviction> {
-        let spread = self.plan().spread();
+        let spread = self.descent.spread();
         let working = self.working();
-        let bench =
-            Bench { height, members: &working, faulty: problem.confirmations(working.len()) };
+        let bench = Bench { height, members: &working, faulty: self.faulty(problem) };
         let mut subjects =
             Subjects { members: &mut self.members, descent: &mut self.descent, spread };
         let convictions = self.audits.close(&bench, &mut subjects);
@@ -277,17 +282,13 @@ impl Search {
         let is_ending = self.is_ending(problem, height);
         self.ending = if is_ending { self.ending.saturating_add(1) } else { 0 };
         let working = self.working();
-        // Liars must not be trusted because others are away for a moment.
-        let has_worked = |member: &&Member| member.calls > 0 && !member.is_convicted;
-        let members = self.members.iter().filter(has_worked).count();
-        let faulty = problem.confirmations(members).min(working.len().saturating_sub(1));
-        let bench = Bench { height, members: &working, faulty };
+        let bench = Bench { height, members: &working, faulty: self.faulty(problem) };
         let mut subjects =
             Subjects { members: &mut self.members, descent: &mut self.descent, spread };
-        if faulty == 0 {
+        if bench.faulty == 0 {
             self.audits.trust_claim(&subjects);
         }
-        if problem.has_audits() && working.len() > 1 {
+        if problem.has_audits() && (working.len() > 1 || bench.faulty > 0) {
             self.audits.open(&bench, &mut subjects, is_ending);
         }
         convictions
@@ -303,14 +304,19 @@ impl Search {
         let fit = self.descent.learn(&problem.space, problem.terms, best, &mut rng);
         let holder = callers.get(number as usize % callers.len().max(1)).copied();
         let record = self.members.iter().map(Member::lowest_value).fold(best, f64::min);
-        let plan = self.descent.plan(fit, &Occasion { number, seed, holder, record });
+        let mut plan = self.descent.plan(fit, &Occasion { number, seed, holder, record });
+        if self.members.iter().any(Member::is_doubted) {
+            // A byte's rounding would hide a small difference.
+            plan.expectation = None;
+        }
         self.plans.push_front(Arc::new(plan));
         self.plans.truncate(PLANS);
     }
 
     /// Forgets a member, because a new one takes its `place`.
     pub fn forget(&mut self, place: Origin) {
-        let Some(member) = self.members.get_mut(place.index()).map(std::mem::take) else { return };
+        let Some(member) = self.members.get_mut(place.index()) else { return };
+        let member = std::mem::replace(member, Member::new());
         if !member.is_convicted {
             self.former_calls = self.former_calls.saturating_add(member.calls);
         }

@@ -9,6 +9,7 @@ mod loss;
 mod members;
 mod momenta;
 mod own_rows;
+mod search;
 mod simulated;
 mod sparse;
 mod spsa;

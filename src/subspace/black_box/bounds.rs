@@ -47,8 +47,13 @@ impl Axis {
     }
 
     /// The distance from a bound to the turning point beyond it.
-    fn overshoot(&self) -> f64 {
+    pub fn overshoot(&self) -> f64 {
         (BEND + FLAT) * self.sigma
+    }
+
+    /// The coordinates that equal their parameter.
+    pub fn straight(&self) -> std::ops::RangeInclusive<f64> {
+        self.min + BEND * self.sigma..=self.max - BEND * self.sigma
     }
 
     /// The parameter at a coordinate. A whole number is rounded up if `threshold` and its fraction add up to 1.

@@ -98,7 +98,7 @@ pub(super) fn conclude(
     let exclusions = convictions.iter().map(|conviction| (conviction.member, None)).collect();
     let outcome = HeightOutcome {
         height,
-        present: search.members().iter().map(|member| member.status.is_some()).collect(),
+        present: search.members().iter().map(|member| member.absent == 0).collect(),
         learning_rate_next: (FIRST_RATE * search.width()).max(LEARNING_RATE_MIN),
         stopping: Some(stopping.with_heights(heights)),
         guard: None,

@@ -83,8 +83,7 @@ impl SearchTraining {
 
     fn status(&self, run: &Run) -> Status {
         // A last call must have time for being repeated.
-        let calls =
-            if self.problem.confirmations(self.search.working().len()) > 0 { 2.0 } else { 1.0 };
+        let calls = if self.search.faulty(&self.problem) > 0 { 2.0 } else { 1.0 };
         let end_s = self.elapsed_s + calls * self.worker.call_s();
         match run.rules.manifest.time_limit_s() {
             _ if !self.is_on || run.follows => Status::Resting,
