@@ -1,6 +1,6 @@
 //! Which calls others repeat, and what follows from that for the members and for the result.
 //!
-//! A member's first call is repeated at once, and so are the calls of one that is in doubt. The other
+//! A member's first calls are repeated at once, and so are those of one that is in doubt. The other
 //! audits share a small part of all calls, and take turns: the best value that is not confirmed yet,
 //! the greatest surprise, and the member that has waited longest.
 
@@ -204,7 +204,7 @@ impl Audits {
     pub(super) fn open(&mut self, bench: &Bench<'_>, subjects: &mut Subjects<'_>, is_ending: bool) {
         for origin in (0..subjects.members.len() as u16).map(Origin) {
             let member = &subjects.members[origin.index()];
-            if member.is_doubted() || (member.audited == 0 && !is_ending) {
+            if if is_ending { member.is_doubted() } else { member.is_watched() } {
                 self.audit(self.most_surprising(subjects, Some(origin)), false, subjects);
             }
         }

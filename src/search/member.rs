@@ -8,12 +8,15 @@ use super::call::Call;
 use super::record::Status;
 
 /// Each false value adds 1 to a member's doubt, and each true one leaves this part of it.
-const DOUBT_KEPT: f32 = 0.75;
+const DOUBT_KEPT: f32 = 0.9;
 
 /// From this doubt on, the member is audited all the time. From the second on, it is excluded. That
-/// takes three false values among about four, since a function may go wrong now and then.
+/// takes three false values among about eight, since a function may go wrong now and then.
 const DOUBTED: f32 = 0.5;
-const CONVICTED: f32 = 2.25;
+const CONVICTED: f32 = 2.1;
+
+/// A new member is audited until this number of its values were true. Repetitions count, too.
+const PROVEN: u64 = 5;
 
 /// Failed calls cannot be audited. So only this many more of them count than the member has others.
 const FAILED_BEYOND_MAX: u64 = 32;
@@ -81,6 +84,11 @@ impl Member {
 
     pub(super) fn is_doubted(&self) -> bool {
         self.doubt >= DOUBTED && !self.is_convicted
+    }
+
+    /// Whether it is audited all the time, because it is new or in doubt.
+    pub(super) fn is_watched(&self) -> bool {
+        self.is_doubted() || (self.true_values < PROVEN && self.works(1))
     }
 
     pub(super) fn is_guilty(&self) -> bool {

@@ -305,7 +305,7 @@ impl Search {
         let holder = callers.get(number as usize % callers.len().max(1)).copied();
         let record = self.members.iter().map(Member::lowest_value).fold(best, f64::min);
         let mut plan = self.descent.plan(fit, &Occasion { number, seed, holder, record });
-        if self.members.iter().any(Member::is_doubted) {
+        if problem.has_audits() && self.working().len() > 1 && self.members.iter().any(Member::is_watched) {
             // A byte's rounding would hide a small difference.
             plan.expectation = None;
         }
