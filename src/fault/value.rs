@@ -189,7 +189,7 @@ impl Attacker {
     pub fn tell_call(&mut self, job: &Job, value: f64) -> f64 {
         let usual = job.usual.unwrap_or(0.0);
         let crowd = HonestValues::new([value - usual].into_iter(), 1, 1);
-        let moment = Moment { round: job.round, rounds: job.rounds };
+        let moment = Moment { round: job.id.round, rounds: job.rounds };
         if value.is_finite() { usual + self.tell(value - usual, &crowd, moment) } else { value }
     }
 

@@ -50,7 +50,7 @@ pub enum Input {
     /// The result of [`Output::Call`](super::Output::Call).
     Called {
         /// The job's id.
-        id: u64,
+        id: crate::search::JobId,
         /// The function's value. NaN if it has given none.
         value: f64,
     },

@@ -19,6 +19,7 @@ use crate::consensus::blob::BlobId;
 use crate::consensus::block::{ChainDigest, Proposal};
 use crate::consensus::ledger::Segment;
 use crate::learner::Change;
+use crate::search::Reported;
 
 /// What a method may read of the node.
 #[derive(Clone, Copy)]
@@ -161,6 +162,11 @@ pub(super) trait Method {
     /// Whether a member's last records have begun to travel, and have not arrived within their rounds.
     fn is_too_late(&self, _: Origin) -> bool {
         false
+    }
+
+    /// The certified calls of a search that this node has seen.
+    fn calls(&self) -> Vec<Reported> {
+        Vec::new()
     }
 
     /// What it shows in reports.

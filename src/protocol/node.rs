@@ -373,6 +373,11 @@ impl Protocol {
         self.training.0.is_too_late(origin)
     }
 
+    /// The certified calls of a search, without those before a checkpoint from which this node has begun.
+    pub fn calls(&self) -> Vec<crate::search::Reported> {
+        self.training.0.calls()
+    }
+
     /// Numbers for people and metrics.
     pub fn stats(&self) -> Stats {
         let Times { idle, running, .. } = self.times;

@@ -1,5 +1,7 @@
 //! A call that counts.
 
+use std::sync::Arc;
+
 use bincode::{Decode, Encode};
 
 use super::matrix::is_finite;
@@ -34,5 +36,29 @@ impl Call {
 
     pub(super) fn is_plausible(&self, n: usize) -> bool {
         is_finite(&self.point, n) && is_finite(&self.drawn, n)
+    }
+}
+
+/// A call or a repetition, as its member has sent it.
+#[derive(Clone, Debug)]
+pub struct Reported {
+    pub(super) call: Arc<Call>,
+    /// The member.
+    pub member: Origin,
+    /// `None` if it has failed.
+    pub estimate: Option<Estimate>,
+    /// Whether it repeats the call with its serial number.
+    pub is_repetition: bool,
+}
+
+impl Reported {
+    /// The serial number of the call.
+    pub fn serial(&self) -> u64 {
+        self.call.serial
+    }
+
+    /// Its point.
+    pub fn point(&self) -> &[f64] {
+        &self.call.point
     }
 }

@@ -210,6 +210,11 @@ impl Cma {
         }
     }
 
+    /// Gives its mean the choices of a `point`.
+    pub(super) fn take_choices(&mut self, space: &Space, point: &[f64]) {
+        self.normal.mean = space.with_choices(&self.normal.mean, point);
+    }
+
     /// Widens it by a `factor`.
     pub(super) fn widen(&mut self, space: &Space, factor: f64) {
         self.step *= factor;

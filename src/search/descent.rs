@@ -23,8 +23,8 @@ const RANKED: usize = 15;
 
 /// Of this number of candidates, a member calls the one that a trusted model likes best. A doubted
 /// model has fewer to choose from.
-const TRUSTED_CHOICES: u32 = 4;
-const DOUBTED_CHOICES: u32 = 2;
+const TRUSTED_POOL: u32 = 4;
+const DOUBTED_POOL: u32 = 2;
 
 /// A generation that the model ranks has this multiple of the population. It follows once this part
 /// of the population has been called.
@@ -33,6 +33,11 @@ const CALLED_PART: f64 = 1.0 / 3.0;
 
 /// The part of the way to the model's curvature that such a generation goes.
 const BEND: f64 = 0.35;
+
+/// The chance that a candidate tries any name for a choice: in this number of first generations, and
+/// later.
+const VARIETY: [f64; 2] = [0.7, 0.15];
+const YOUNG: usize = 4;
 
 /// The population doubles with each restart, up to this number of times.
 const DOUBLINGS_MAX: u32 = 6;
@@ -178,6 +183,9 @@ impl Descent {
             _ => return fit,
         }
         self.unused = 0;
+        if let Some(least) = self.calls.iter().min_by(|a, b| a.value().total_cmp(&b.value())) {
+            self.cma.take_choices(space, &least.point);
+        }
         self.quartiles.extend(quantile(self.last_values(population), 4));
         // As in pycma, the patience grows with the generations that the covariance needs.
         let patience = 10 + 30 * space.len() / population;
@@ -256,7 +264,8 @@ impl Descent {
             seed,
             restarts: self.restarts,
             normal: self.cma.normal().clone(),
-            choices: if is_trusted { TRUSTED_CHOICES } else { DOUBTED_CHOICES },
+            pool: if is_trusted { TRUSTED_POOL } else { DOUBTED_POOL },
+            variety: if self.quartiles.len() < YOUNG { VARIETY[0] } else { VARIETY[1] },
             first: holder.zip(model.as_ref().and_then(Model::minimum)),
             model,
             expectation: self.expectation(),

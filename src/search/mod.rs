@@ -30,23 +30,32 @@ mod state;
 mod surprise;
 
 pub use audits::{Best, Conviction};
+pub use call::Reported;
 pub use case::{Case, differ};
 pub use member::Member;
-pub use plan::{Candidate, Coded, Plan};
+pub use plan::{Candidate, Coded, Estimate, Plan};
 pub use space::Space;
-pub use state::{Problem, Search};
+pub use state::{News, Problem, Search};
+
+/// What the answer to a job names it by. A node that goes on from a checkpoint counts anew, but in a
+/// later round. So it takes no answer to an earlier job for that of a new one.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct JobId {
+    /// The number of certified heights.
+    pub round: u64,
+    /// The number of the node's jobs before it.
+    pub number: u64,
+}
 
 /// A call that a node asks for.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Job {
-    /// The answer names it by this number.
-    pub id: u64,
+    /// Its name.
+    pub id: JobId,
     /// The parameters.
     pub point: Vec<f64>,
     /// The seed.
     pub seed: u32,
-    /// The number of certified heights.
-    pub round: u64,
     /// The number of heights of the run, as far as it is known.
     pub rounds: u64,
     /// The parameters and the value of the result so far, if there is one.

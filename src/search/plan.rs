@@ -14,7 +14,7 @@ use crate::base::id::Origin;
 use crate::base::sample::KeyedRng;
 
 /// The most candidates of which the model chooses one.
-const CHOICES_MAX: u32 = 64;
+const POOL_MAX: u32 = 64;
 
 /// The calls that members make next.
 #[derive(Clone, Debug, PartialEq, Encode, Decode)]
@@ -27,7 +27,9 @@ pub struct Plan {
     pub(super) normal: Normal,
     pub(super) model: Option<Model>,
     /// The number of candidates of which the model chooses each point.
-    pub(super) choices: u32,
+    pub(super) pool: u32,
+    /// The chance that a point has any name for one of its parameters that are choices.
+    pub(super) variety: f64,
     /// The member whose first point is not drawn, with that point.
     pub(super) first: Option<(Origin, Vec<f64>)>,
     /// `None` if all values are exact.
@@ -77,7 +79,7 @@ pub struct Coded {
 
 /// What is known of a value.
 #[derive(Clone, Copy, Debug, PartialEq, Encode, Decode)]
-pub(super) struct Estimate {
+pub struct Estimate {
     /// It may be infinite, and is never NaN.
     pub value: f64,
     /// The most by which it differs from what the member has measured.
@@ -103,21 +105,27 @@ impl Plan {
         let mut rng = KeyedRng::from_seed("rumormill v26 candidate", self.seed, place);
         let seed = rng.next_u32() >> 1;
         let first = self.first.as_ref().filter(|(holder, _)| *holder == member && index == 0);
-        let drawn = first.map_or_else(|| self.choose(space, &mut rng), |(_, point)| point.clone());
+        let drawn = first.map_or_else(|| self.draw(space, &mut rng), |(_, point)| point.clone());
         let point = space.rounded(&drawn);
         let guess =
             self.model.as_ref().map(|model| model.guess(space, &point)).filter(|it| it.is_finite());
         Candidate { drawn, point, seed, guess }
     }
 
-    fn choose(&self, space: &Space, rng: &mut KeyedRng) -> Vec<f64> {
+    fn draw(&self, space: &Space, rng: &mut KeyedRng) -> Vec<f64> {
+        let mut drawn = self.preselect(space, rng);
+        space.vary_choice(&mut drawn, self.variety, rng);
+        drawn
+    }
+
+    fn preselect(&self, space: &Space, rng: &mut KeyedRng) -> Vec<f64> {
         let Some(model) = &self.model else { return self.normal.draw(rng) };
         let draw = |_| {
             let drawn = self.normal.draw(rng);
             (model.height(space, &space.rounded(&drawn)), drawn)
         };
-        let best = (0..self.choices).map(draw).min_by(|a, b| a.0.total_cmp(&b.0));
-        best.expect("there are choices").1
+        let best = (0..self.pool).map(draw).min_by(|a, b| a.0.total_cmp(&b.0));
+        best.expect("a pool is not empty").1
     }
 
     /// The value from which a call's surprise is measured, and the unit of that.
@@ -163,7 +171,7 @@ impl Plan {
     pub(super) fn is_plausible(&self, n: usize) -> bool {
         self.normal.is_plausible(n)
             && self.model.as_ref().is_none_or(|model| model.is_plausible(n))
-            && (1..=CHOICES_MAX).contains(&self.choices)
+            && (1..=POOL_MAX).contains(&self.pool)
             && self.first.as_ref().is_none_or(|(_, point)| is_finite(point, n))
             && self.expectation.is_none_or(|it| is_finite(&[it.least, it.spread, it.scale()], 3))
             && !self.record.is_nan()

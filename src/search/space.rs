@@ -11,7 +11,7 @@ const WHOLE_DEVIATION_MIN: f64 = 0.25;
 /// fold back so often that they mislead.
 const RANGE_PART_MAX: f64 = 0.25;
 
-/// What a search must know of a parameter, in the parameter's own units.
+/// What a search must know of a parameter, on the parameter's scale.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Dimension {
     /// Where its coordinate is zero.
@@ -23,6 +23,8 @@ pub(super) struct Dimension {
     pub max: f64,
     /// Whether it is a whole number.
     pub is_whole: bool,
+    /// Whether that is the index of a name, so that its order means nothing.
+    is_choice: bool,
     axis: Axis,
 }
 
@@ -55,7 +57,7 @@ impl Dimension {
         {
             return coordinate;
         }
-        self.coordinate(self.axis.value(self.at(coordinate), 0.0))
+        self.coordinate(self.axis.folded(self.at(coordinate), 0.0))
     }
 
     /// Where the mean may be in place of this coordinate. Beyond its bounds, a whole number would
@@ -104,20 +106,15 @@ impl Space {
     pub fn new(settings: &BlackBox) -> Space {
         let domain = Domain::new(settings);
         let start = domain.at_offset([]);
-        let dimension = |((axis, coordinate), parameter): ((&Axis, &f64), f64)| {
+        let dimension = |(index, (axis, coordinate)): (usize, (&Axis, &f64))| {
             let (min, max) = axis.bounds().into_inner();
-            let start = if axis.is_whole { parameter } else { *coordinate };
             let Axis { sigma, is_whole, .. } = *axis;
-            (!axis.is_fixed()).then_some(Dimension {
-                start,
-                sigma,
-                min,
-                max,
-                is_whole,
-                axis: *axis,
-            })
+            let start = if is_whole { axis.folded(*coordinate, 0.5) } else { *coordinate };
+            let is_choice = settings.names_of(index).is_some();
+            let dimension = Dimension { start, sigma, min, max, is_whole, is_choice, axis: *axis };
+            (!axis.is_fixed()).then_some(dimension)
         };
-        let all = domain.axes().iter().zip(&start).zip(domain.parameters(&start));
+        let all = domain.axes().iter().zip(&start).enumerate();
         Space { dimensions: all.filter_map(dimension).collect(), domain, start }
     }
 
@@ -142,6 +139,25 @@ impl Space {
         self.dimensions.iter().zip(mean).map(|(it, at)| it.confined(*at)).collect()
     }
 
+    /// Gives one choice of a `candidate` any of its names, with this `chance`. A normal distribution
+    /// would reach only the neighbors in their list.
+    pub(super) fn vary_choice(&self, candidate: &mut [f64], chance: f64, rng: &mut KeyedRng) {
+        let all = self.dimensions.iter().zip(candidate);
+        let mut choices: Vec<_> = all.filter(|(dimension, _)| dimension.is_choice).collect();
+        if choices.is_empty() || rng.unit_f64() >= chance {
+            return;
+        }
+        let (dimension, at) = choices.swap_remove(rng.index(choices.len() as u32) as usize);
+        let count = (dimension.max - dimension.min) as u32 + 1;
+        *at = dimension.coordinate(dimension.min + f64::from(rng.index(count)));
+    }
+
+    /// A `mean` with the choices of a `point`. Between two names, there is nothing.
+    pub(super) fn with_choices(&self, mean: &[f64], point: &[f64]) -> Vec<f64> {
+        let all = self.dimensions.iter().zip(mean).zip(point);
+        all.map(|((dimension, mean), at)| if dimension.is_choice { *at } else { *mean }).collect()
+    }
+
     /// A point at which the search begins anew.
     pub(super) fn anywhere(&self, rng: &mut KeyedRng) -> Vec<f64> {
         self.dimensions.iter().map(|dimension| dimension.anywhere(rng)).collect()
@@ -153,7 +169,7 @@ impl Space {
         let free = coordinates.iter_mut().zip(self.domain.axes()).filter(|it| !it.1.is_fixed());
         for (((coordinate, axis), dimension), at) in free.zip(&self.dimensions).zip(point) {
             let parameter = dimension.at(*at);
-            *coordinate = if axis.is_whole { axis.coordinate(parameter) } else { parameter };
+            *coordinate = if axis.is_whole { axis.unfolded(parameter) } else { parameter };
         }
         coordinates
     }

@@ -6,12 +6,12 @@ use std::sync::Arc;
 use bincode::{Decode, Encode};
 
 use super::audits::{Audits, Best, Conviction, Subjects};
-use super::call::Call;
+use super::call::{Call, Reported};
 use super::case::{Bench, Case};
 use super::descent::{Descent, Fit, Occasion};
 use super::member::Member;
 use super::model::Terms;
-use super::plan::Plan;
+use super::plan::{Estimate, Plan};
 use super::record::{Record, Status};
 use super::space::Space;
 use crate::base::id::Origin;
@@ -63,6 +63,15 @@ impl Problem {
     fn has_audits(&self) -> bool {
         self.manifest.subspace.audit_permille > 0
     }
+}
+
+/// What a height has brought.
+#[derive(Debug, Default)]
+pub struct News {
+    /// Its calls and repetitions.
+    pub calls: Vec<Reported>,
+    /// The members that it has excluded.
+    pub convictions: Vec<Conviction>,
 }
 
 /// A search.
@@ -180,26 +189,26 @@ impl Search {
         self.is_over
     }
 
-    /// Takes the `records` of a height, which has this number of origins. Returns the members that it
-    /// excludes.
+    /// Takes the `records` of a height, which has this number of origins.
     pub fn advance(
         &mut self,
         problem: &Problem,
         height: u64,
         roster_len: usize,
         records: &[(Origin, Record)],
-    ) -> Vec<Conviction> {
+    ) -> News {
         self.members.resize_with(roster_len.max(self.members.len()), Member::new);
         for member in &mut self.members {
             member.absent = member.absent.saturating_add(1);
         }
         let first = self.serial;
         let mut callers = Vec::new();
+        let mut calls = Vec::new();
         let mut is_busy = false;
         for (origin, record) in records {
             if !self.members[origin.index()].is_convicted {
                 let before = self.serial;
-                self.take(problem, *origin, record);
+                self.take(problem, *origin, record, &mut calls);
                 callers.extend((self.serial > before).then_some(*origin));
                 is_busy |= record.is_busy;
             }
@@ -215,10 +224,16 @@ impl Search {
         self.is_over |= has_all_calls
             && self.audits.cases.is_empty()
             && (self.faulty(problem) == 0 || self.audits.claim(&self.members).is_none());
-        convictions
+        News { calls, convictions }
     }
 
-    fn take(&mut self, problem: &Problem, origin: Origin, record: &Record) {
+    fn take(
+        &mut self,
+        problem: &Problem,
+        origin: Origin,
+        record: &Record,
+        taken: &mut Vec<Reported>,
+    ) {
         let member = &mut self.members[origin.index()];
         member.status = record.status;
         member.absent = 0;
@@ -227,6 +242,8 @@ impl Search {
             if let Some(case) = self.audits.cases.iter_mut().find(is_asked) {
                 case.hear(origin, value);
                 member.count(value.is_nan());
+                let (call, estimate) = (Arc::clone(&case.call), Estimate::exact(value));
+                taken.push(Reported { call, member: origin, estimate, is_repetition: true });
             }
         }
         for (place, coded) in record.calls() {
@@ -247,6 +264,8 @@ impl Search {
                 estimate,
                 guess: candidate.guess,
             });
+            let sent = Arc::clone(&call);
+            taken.push(Reported { call: sent, member: origin, estimate, is_repetition: false });
             // A byte says that its value is not below the record of its time.
             let is_claim = coded.exact.is_some() || call.value() > plan.record;
             if is_claim && call.value() < member.lowest_value() {
@@ -305,7 +324,10 @@ impl Search {
         let holder = callers.get(number as usize % callers.len().max(1)).copied();
         let record = self.members.iter().map(Member::lowest_value).fold(best, f64::min);
         let mut plan = self.descent.plan(fit, &Occasion { number, seed, holder, record });
-        if problem.has_audits() && self.working().len() > 1 && self.members.iter().any(Member::is_watched) {
+        if problem.has_audits()
+            && self.working().len() > 1
+            && self.members.iter().any(Member::is_watched)
+        {
             // A byte's rounding would hide a small difference.
             plan.expectation = None;
         }

@@ -64,7 +64,7 @@ fn swapped(x: &[f64]) -> f64 {
 }
 
 fn between(min: f64, max: f64, whole: bool) -> Bounds {
-    Bounds { min: Some(min), max: Some(max), whole }
+    Bounds { min: Some(min), max: Some(max), whole, ..Bounds::default() }
 }
 
 #[derive(Clone)]

@@ -2,8 +2,9 @@
 //!
 //! A `pool` of processes makes the calls, and a `tally` counts what comes of them. `objective` makes the function look like any
 //! other model. `start` has its first parameters, from a table or from the `parent` in Python. The `trial` has the calls before
-//! the run, and looks for a `scratch` file. `result` judges the end, and writes it as a table.
+//! the run, and looks for a `scratch` file. `result` judges the end, and writes it as a table, beside that of the `calls`.
 
+mod calls;
 mod objective;
 mod parent;
 mod pool;
@@ -18,10 +19,11 @@ use std::sync::{Arc, OnceLock};
 
 use anyhow::{Result, anyhow};
 
+pub use calls::{CALLS_NAME, Calls};
 pub use objective::{BlackBoxObjective, Function};
 pub(crate) use parent::Parent;
 pub(crate) use pool::{Pool, Workers};
-pub use result::{PARAMETERS_NAME, table};
+pub use result::{PARAMETERS_NAME, first_parameters, table};
 pub use start::Start;
 pub(crate) use trial::Findings;
 

@@ -8,6 +8,7 @@ use parking_lot::Mutex;
 use rumormill::data::{listed, printable};
 use rumormill::model::objective::{Evaluation, Objective, Scratch, Split};
 use rumormill::model::params::{End, State, TensorSpec};
+use rumormill::run::manifest::BlackBox;
 use rumormill::subspace::black_box::Domain;
 use tracing::warn;
 
@@ -80,6 +81,8 @@ pub struct BlackBoxObjective {
     pub function: Option<Arc<Function>>,
     /// The base model.
     pub base: State,
+    /// What its parameters and values mean.
+    pub settings: BlackBox,
     /// The sigmas and bounds of its parameters.
     pub domain: Domain,
     /// Number of seeds with which the last model is measured.
@@ -89,12 +92,21 @@ pub struct BlackBoxObjective {
 }
 
 impl BlackBoxObjective {
+    fn texts(&self, point: &[f64]) -> Vec<String> {
+        result::texts(&self.settings, &self.domain, point)
+    }
+
     pub(super) fn line(&self, point: &[f64]) -> String {
-        let numbers = self.domain.axes().iter().zip(point);
-        numbers.map(|(axis, value)| format!(" {}", result::text(axis, *value))).collect()
+        format!(" {}", self.texts(point).join(" "))
+    }
+
+    /// The places of a point's parameters on their scales.
+    fn places(&self, point: &[f64]) -> Vec<f64> {
+        self.domain.axes().iter().zip(point).map(|(axis, value)| axis.place(*value)).collect()
     }
 
     /// Calls the function at these points, one for each seed or one for all. Unless another number `at_once` is given, all workers take part.
+    /// The answers are the values to minimize.
     pub(super) fn call(
         &self,
         points: &[Vec<f64>],
@@ -104,10 +116,16 @@ impl BlackBoxObjective {
         let Some(function) = self.function.as_ref().filter(|_| self.failure().is_none()) else {
             return vec![Ok(f64::NAN); seeds.len()];
         };
-        function.pool.call_all(seeds, at_once.unwrap_or(function.workers()), &|index| {
-            function.calls.fetch_add(1, Ordering::Relaxed);
-            self.line(&points[index % points.len()])
-        })
+        let answers =
+            function.pool.call_all(seeds, at_once.unwrap_or(function.workers()), &|index| {
+                function.calls.fetch_add(1, Ordering::Relaxed);
+                self.line(&points[index % points.len()])
+            });
+        let minimized = |value: f64| match self.settings.shown(value) {
+            f64::NEG_INFINITY => Err(format!("returns {value}").into()),
+            minimized => Ok(minimized),
+        };
+        answers.into_iter().map(|answer| answer.and_then(minimized)).collect()
     }
 
     /// The values of a model for the first `count` seeds. No node of the process makes such a call twice.
@@ -137,7 +155,7 @@ impl BlackBoxObjective {
     fn is_worse_than_start(&self, state: &State) -> bool {
         let [start, end] = [&self.base, state].map(|model| self.values_at(model, self.seeds));
         let comparison = result::compare(&start, &end, self.is_exact);
-        let [before, after] = [&start, &end].map(|values| mean(values) as f32);
+        let [before, after] = [&start, &end].map(|values| self.settings.shown(mean(values)) as f32);
         let remedy = "a smaller sigma or more evaluations may help";
         match comparison {
             Comparison::Worse => warn!(
@@ -156,8 +174,8 @@ impl BlackBoxObjective {
     /// Names the parameters that were still on their way at the end.
     fn warn_of_moving(&self, function: &Function, state: &State) {
         let sigmas = Vec::from_iter(self.domain.axes().iter().map(|axis| axis.sigma));
-        let moving =
-            std::mem::take(&mut *function.trail.lock()).moving(&self.domain.point(state), &sigmas);
+        let moving = std::mem::take(&mut *function.trail.lock())
+            .moving(&self.places(&self.domain.point(state)), &sigmas);
         if !moving.is_empty() {
             let tensors = self.tensors();
             let moves = listed(moving.iter().map(|(at, way)| {
@@ -172,9 +190,9 @@ impl BlackBoxObjective {
 
     /// Shows the point of a round to Python's callback, which may end the run with it.
     fn call_back(&self, function: &Function, round: u64, point: &[f64]) {
-        let recent = function.tally.lock().recent();
+        let recent = self.settings.shown(function.tally.lock().recent());
         let Some(parent) = &function.parent else { return };
-        if parent.lock().is_accepted(round, point, recent) {
+        if parent.lock().is_accepted(round, || self.texts(point), recent) {
             let state = self.domain.state(self.tensors(), &self.domain.coordinates_of(point));
             let state =
                 function.accepted.get_or_init(|| state.unwrap_or_else(|| self.base.clone()));
@@ -186,14 +204,17 @@ impl BlackBoxObjective {
     fn tell(&self, function: &Function, state: &State) {
         let (point, tensors) = (self.domain.point(state), state.layout().named_tensors());
         if let Some(parent) = &function.parent {
-            let ([calls, dropped], value) = (function.counts(), mean(&self.measure(state)));
+            let ([calls, dropped], value) =
+                (function.counts(), self.settings.shown(mean(&self.measure(state))));
             // JSON has no infinity.
-            let line = serde_json::json!({"x": point, "fun": value.to_string(), "calls": calls, "dropped": dropped});
+            let line = serde_json::json!({"x": self.texts(&point), "fun": value.to_string(), "calls": calls, "dropped": dropped});
             parent.lock().send(&line);
         } else if tensors.len() == point.len() {
-            let each = tensors.iter().zip(point);
-            let each = each
-                .map(|(tensor, value)| format!("{} = {}", printable(&tensor.name), value as f32));
+            let each = tensors.iter().zip(point).enumerate().map(|(index, (tensor, value))| {
+                let name = self.settings.names_of(index).map(|names| names[value as usize].clone());
+                let value = name.unwrap_or_else(|| (value as f32).to_string());
+                format!("{} = {}", printable(&tensor.name), printable(&value))
+            });
             say!("the agreed parameters: {}", listed(each));
         }
     }
@@ -212,12 +233,12 @@ impl Objective for BlackBoxObjective {
     /// The mean of the last calls, whatever the state.
     fn losses(&self, _: &State, ends: &[Option<End<'_>>], _: &[u32], _: &mut Scratch) -> Vec<f64> {
         let recent = self.function.as_ref().map(|function| function.tally.lock().recent());
-        vec![recent.unwrap_or(f64::NAN); ends.len()]
+        vec![self.settings.shown(recent.unwrap_or(f64::NAN)); ends.len()]
     }
 
     fn note_round(&self, round: u64, point: &[f64]) {
         let Some(function) = &self.function else { return };
-        function.trail.lock().note(round, point);
+        function.trail.lock().note(round, &self.places(point));
         self.call_back(function, round, point);
     }
 
@@ -245,7 +266,7 @@ impl Objective for BlackBoxObjective {
     fn quality(&self, state: &State, split: Split, scratch: &mut Scratch) -> Evaluation {
         let mut values = match split {
             Split::Sample => self.losses(state, &[None], &[], scratch),
-            _ => self.measure(state),
+            _ => self.measure(state).into_iter().map(|it| self.settings.shown(it)).collect(),
         };
         values.retain(|value| !value.is_nan());
         let loss = mean(&values);

@@ -44,12 +44,17 @@ impl Parent {
     }
 
     /// Gives the callback the point of a round that it has not seen, and returns whether it ends the run with that point.
-    pub(super) fn is_accepted(&mut self, round: u64, point: &[f64], recent: f64) -> bool {
+    pub(super) fn is_accepted(
+        &mut self,
+        round: u64,
+        point: impl FnOnce() -> Vec<String>,
+        recent: f64,
+    ) -> bool {
         if self.answers.is_none() || round < self.next_round {
             return false;
         }
         self.next_round = round + 1;
-        self.send(&json!({"round": round, "x": point, "fun": recent}));
+        self.send(&json!({"round": round, "x": point(), "fun": recent}));
         self.answers.as_ref().is_some_and(|answers| answers.recv() == Ok(true))
     }
 }

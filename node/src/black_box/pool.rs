@@ -33,11 +33,25 @@ pub(super) struct Dropped {
     pub(super) why: String,
     /// Whether it has had all the time that the user allows.
     pub(super) is_stuck: bool,
+    /// Whether it has printed further numbers, so that no answer can be believed.
+    pub(super) is_ambiguous: bool,
+}
+
+impl Dropped {
+    /// That of a program which has printed this further `line`, if that is a number.
+    fn by_further_line(line: &str) -> Option<Dropped> {
+        line.trim().parse::<f64>().ok()?;
+        let why = format!(
+            "prints further numbers, such as {:?}, so it is unclear which one is its answer (other output belongs on stderr)",
+            excerpt(line.trim())
+        );
+        Some(Dropped { is_ambiguous: true, ..why.into() })
+    }
 }
 
 impl From<String> for Dropped {
     fn from(why: String) -> Dropped {
-        Dropped { why, is_stuck: false }
+        Dropped { why, is_stuck: false, is_ambiguous: false }
     }
 }
 
@@ -141,6 +155,13 @@ impl Pool {
         let (is_new, is_persistent) =
             (running.is_none(), self.is_persistent.load(Ordering::Relaxed));
         let mut process = running.map_or_else(|| self.start(), Ok)?;
+        if let Ok(Some(line)) = process.line(Duration::ZERO) {
+            let why = format!(
+                "writes {:?} without being asked; other output belongs on stderr",
+                excerpt(&line)
+            );
+            return Err(Dropped::by_further_line(&line).unwrap_or(why.into()));
+        }
         process.send(line)?;
         if !is_persistent {
             process.end_input();
@@ -168,10 +189,11 @@ impl Pool {
             return Err(Dropped {
                 why: format!("has not answered for {:.1} s, {how}", took.as_secs_f64()),
                 is_stuck,
+                is_ambiguous: false,
             });
         };
         let number = match (answer.trim().parse::<f64>(), answer.strip_prefix("error: ")) {
-            (Ok(value), _) if value > f64::NEG_INFINITY => Ok(value),
+            (Ok(value), _) if !value.is_nan() => Ok(value),
             (Ok(value), _) => Err(format!("returns {value}")),
             (_, Some(error)) => Err(format!("has failed: {:.300}", error.trim())),
             // Its further lines would pass for the answers of other calls.
@@ -180,10 +202,18 @@ impl Pool {
                 excerpt(&answer)
             ))?,
         };
-        match is_persistent {
-            true => self.idle.lock().push(process),
-            false => process.close(PATIENCE),
+        if is_persistent {
+            self.idle.lock().push(process);
+            return Ok(number?);
         }
+        // The program has no more input, so it usually ends at once.
+        let end = Instant::now() + PATIENCE.max(2 * took);
+        while let Ok(Some(line)) = process.line(end.saturating_duration_since(Instant::now()))
+            && Instant::now() < end
+        {
+            Dropped::by_further_line(&line).map_or(Ok(()), Err)?;
+        }
+        process.close(end.saturating_duration_since(Instant::now()));
         Ok(number?)
     }
 

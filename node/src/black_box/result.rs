@@ -4,6 +4,11 @@ use rumormill::model::params::State;
 use rumormill::run::manifest::{BlackBox, EngineList};
 use rumormill::subspace::black_box::{Axis, Domain};
 
+use super::start::names;
+
+const COLUMNS: [&str; 9] =
+    ["name", "value", "sigma", "min", "max", "type", "log", "grid", "choices"];
+
 /// The file of a kept or exported model that has its parameters as a table.
 pub const PARAMETERS_NAME: &str = "parameters.csv";
 
@@ -42,9 +47,29 @@ pub(super) fn mean(values: &[f64]) -> f64 {
     known.clone().sum::<f64>() / known.count() as f64
 }
 
-/// A parameter as the function gets it. A whole number has no decimal point.
-pub(super) fn text(axis: &Axis, value: f64) -> String {
-    if axis.is_whole { format!("{value:.0}") } else { format!("{value:?}") }
+/// The parameters of a `point` as the function gets them. A whole number has no decimal point, and
+/// a choice is its name.
+pub(super) fn texts(settings: &BlackBox, domain: &Domain, point: &[f64]) -> Vec<String> {
+    let text = |(index, (axis, value)): (usize, (&Axis, &f64))| match settings.names_of(index) {
+        Some(names) => names[*value as usize].clone(),
+        None if axis.has_whole_values() => format!("{value:.0}"),
+        None => format!("{value:?}"),
+    };
+    domain.axes().iter().zip(point).enumerate().map(text).collect()
+}
+
+/// The names and the values of a model's first parameters, up to this `count`.
+pub fn first_parameters(state: &State, settings: &BlackBox, count: usize) -> Vec<(String, String)> {
+    let domain = Domain::new(settings);
+    let mut point = domain.point(state);
+    point.truncate(count);
+    names(state.layout()).zip(texts(settings, &domain, &point)).collect()
+}
+
+/// A cell that no spreadsheet takes for a formula.
+pub(super) fn as_text(cell: &str) -> String {
+    let is_formula = cell.starts_with(['=', '+', '-', '@']) && cell.parse::<f64>().is_err();
+    format!("{}{cell}", if is_formula { "'" } else { "" })
 }
 
 /// A model as a table that `--minimize` reads, or as the tuner's list with which the run has begun. `None` if it has arrays.
@@ -54,28 +79,41 @@ pub fn table(state: &State, settings: &BlackBox) -> Option<Vec<u8>> {
         return None;
     }
     let mut table = csv::Writer::from_writer(Vec::new());
-    let columns = if settings.bounds.is_empty() { 3 } else { 6 };
+    let has_scales = settings.bounds.iter().any(|(_, it)| it.log || it.grid.is_some());
+    let columns = match settings.bounds.is_empty() {
+        _ if has_scales || !settings.choices.is_empty() => COLUMNS.len(),
+        true => 3,
+        false => 6,
+    };
     if settings.list.is_none() {
-        table.write_record(&["name", "value", "sigma", "min", "max", "type"][..columns]).ok()?;
+        table.write_record(&COLUMNS[..columns]).ok()?;
     }
     let given = settings.sigmas().into_iter().zip(settings.bounds_of_each());
-    let rows = tensors.iter().zip(domain.point(state)).zip(given).zip(domain.axes());
-    for (index, (((tensor, value), (sigma, bounds)), axis)) in rows.enumerate() {
-        // A spreadsheet would take such a name for a formula.
-        let mark = if tensor.name.starts_with(['=', '+', '-', '@']) { "'" } else { "" };
-        let name = mark.to_owned() + &tensor.name;
-        let [value, sigma] =
-            [value, if axis.is_fixed() { 0.0 } else { sigma }].map(|number| number.to_string());
-        let [min, max] = [bounds.min, bounds.max]
-            .map(|bound| bound.map(|bound| bound.to_string()).unwrap_or_default());
-        let kind = String::from(if bounds.whole { "int" } else { "float" });
-        let written = match &settings.list {
-            None => table.write_record(&[name, value, sigma, min, max, kind][..columns]),
-            Some(EngineList::Fishtest(rates)) => {
-                table.write_record([name, value, min, max, sigma, rates.get(index)?.to_string()])
+    let rows = tensors.iter().zip(domain.point(state)).zip(given);
+    for (index, ((tensor, value), (sigma, bounds))) in rows.enumerate() {
+        let name = as_text(&tensor.name);
+        let sigma = if bounds.is_fixed() { 0.0 } else { sigma }.to_string();
+        let [min, max, grid] = [bounds.min, bounds.max, bounds.grid]
+            .map(|number| number.map(|number| number.to_string()).unwrap_or_default());
+        let kind = if bounds.whole { "int" } else { "float" };
+        let number = value.to_string();
+        let written = match (&settings.list, settings.names_of(index)) {
+            (None, Some(names)) => {
+                let [value, names] =
+                    [&names[value as usize], &names.join("|")].map(|it| as_text(it));
+                table.write_record([&name, &value, &sigma, "", "", "choice", "", "", &names])
             }
-            Some(EngineList::OpenBench(rates)) => {
-                let cells = [kind, value, min, max, sigma, rates.get(index)?.to_string()];
+            (None, None) => {
+                let log = if bounds.log { "yes" } else { "" };
+                table.write_record(
+                    &[&name, &number, &sigma, &min, &max, kind, log, &grid, ""][..columns],
+                )
+            }
+            (Some(EngineList::Fishtest(rates)), _) => {
+                table.write_record([name, number, min, max, sigma, rates.get(index)?.to_string()])
+            }
+            (Some(EngineList::OpenBench(rates)), _) => {
+                let cells = [kind.into(), number, min, max, sigma, rates.get(index)?.to_string()];
                 table.write_record([name].into_iter().chain(cells.map(|cell| format!(" {cell}"))))
             }
         };

@@ -1,13 +1,15 @@
 //! The parameters with which a black box starts, from a table or from Python.
 
+use std::collections::BTreeMap;
 use std::io::Read;
+use std::ops::Range;
 
 use anyhow::{Context, Result, anyhow, ensure};
-use rumormill::data::excerpt;
-use rumormill::data::start::{Parameters, Tuner, parameters};
+use rumormill::data::start::{Parameter, Parameters, Tuner, parameters};
+use rumormill::data::{excerpt, listed};
 use rumormill::model::params::doubles::LOW_WORDS;
-use rumormill::model::params::{State, TensorSpec};
-use rumormill::run::manifest::{BLACK_BOX_PARAMETERS_MAX, BlackBox, Bounds, EngineList};
+use rumormill::model::params::{Layout, State, TensorSpec};
+use rumormill::run::manifest::{BLACK_BOX_PARAMETERS_MAX, BlackBox, Bounds, Choices, EngineList};
 use rumormill::subspace::black_box::{Domain, START_MAX};
 use serde::Deserialize;
 
@@ -16,6 +18,9 @@ pub(super) const LEN_MAX: u64 = 256 << 20;
 
 /// A parameter with two bounds and no sigma gets this part of its range.
 const RANGE_PART: f64 = 1.0 / 6.0;
+
+/// The sigma of a choice without its own. Probes then reach the names beside it.
+const CHOICE_SIGMA: f64 = 0.5;
 
 /// The first parameters, as the user has given them.
 #[derive(Clone, Debug, Deserialize)]
@@ -28,6 +33,9 @@ pub struct Start {
     /// The bounds of each one. Empty if none has any.
     #[serde(default)]
     bounds: Vec<Bounds>,
+    /// Those that are choices, in their order.
+    #[serde(default)]
+    choices: Vec<Choices>,
     #[serde(skip)]
     list: Option<EngineList>,
     /// Whether Python wants the point of each round.
@@ -48,12 +56,22 @@ impl Start {
             say!("note: {path}: {note}");
         }
         let rates = Vec::from_iter(rows.iter().map(|row| row.rate.unwrap_or_default()));
+        let choices = |(parameter, row): (usize, &Parameter)| {
+            (!row.choices.is_empty()).then(|| Choices { parameter, names: row.choices.clone() })
+        };
         let start = Start {
+            choices: rows.iter().enumerate().filter_map(choices).collect(),
             values: rows.iter().map(|row| row.value).collect(),
             sigmas: rows.iter().map(|row| row.sigma).collect(),
             bounds: rows
                 .iter()
-                .map(|row| Bounds { min: row.min, max: row.max, whole: row.is_whole })
+                .map(|row| Bounds {
+                    min: row.min,
+                    max: row.max,
+                    whole: row.is_whole,
+                    log: row.is_log,
+                    grid: row.grid,
+                })
                 .collect(),
             tensors: rows.into_iter().map(|row| (row.name, Vec::new())).collect(),
             list: tuner.map(|tuner| match tuner {
@@ -86,7 +104,13 @@ impl Start {
             "the name {LOW_WORDS} is reserved; take another"
         );
         self.bounds.resize(count, Bounds::default());
+        for choices in &self.choices {
+            let bounds =
+                self.bounds.get_mut(choices.parameter).context("a choice has no parameter")?;
+            *bounds = choices.bounds();
+        }
         for index in 0..count {
+            self.check_scale(index)?;
             let Bounds { min, max, .. } = self.bounds[index];
             let (value, min, max) =
                 (self.values[index], min.unwrap_or(f64::MIN), max.unwrap_or(f64::MAX));
@@ -115,13 +139,95 @@ impl Start {
         Ok(self)
     }
 
-    /// Starts from other values. Fixed parameters keep theirs.
-    pub fn take_values(&mut self, values: impl Iterator<Item = f64>) {
-        for ((value, sigma), other) in self.values.iter_mut().zip(&self.sigmas).zip(values) {
-            if *sigma != Some(0.0) {
-                *value = other;
+    fn check_scale(&self, index: usize) -> Result<()> {
+        let bounds @ Bounds { min, whole, log, grid, .. } = self.bounds[index];
+        let name = || self.name_of(index);
+        ensure!(
+            !log || min.unwrap_or(self.values[index]) > 0.0,
+            "{} has a log scale, so its values must be above 0; give it a min such as 1e-6",
+            name()
+        );
+        let Some(step) = grid else { return Ok(()) };
+        ensure!(
+            !log,
+            "{} has a grid and a log scale; take one, or list its values as choices",
+            name()
+        );
+        ensure!(
+            step > 0.0
+                && (!whole || step.fract() == 0.0)
+                && (bounds.is_fixed() || bounds.has_two_values()),
+            "the grid of {} is {step}; it must be above 0, fit between its bounds, and be whole for an int",
+            name()
+        );
+        Ok(())
+    }
+
+    /// The parameters of an earlier result, which have these `values`.
+    pub fn of_tensors(tensors: Vec<TensorSpec>, values: Vec<f64>) -> Start {
+        Start {
+            tensors: tensors.into_iter().map(|tensor| (tensor.name, tensor.shape)).collect(),
+            sigmas: vec![None; values.len()],
+            bounds: Vec::new(),
+            values,
+            choices: Vec::new(),
+            list: None,
+            has_callback: false,
+        }
+    }
+
+    /// The index of each tensor's first parameter, by its name and shape.
+    fn places(&self) -> impl Iterator<Item = (&(String, Vec<usize>), Range<usize>)> {
+        self.tensors.iter().scan(0, |end, tensor| {
+            let first = *end;
+            *end += tensor.1.iter().product::<usize>();
+            Some((tensor, first..*end))
+        })
+    }
+
+    fn names_of(&self, index: usize) -> Option<&[String]> {
+        let place = self.choices.binary_search_by_key(&index, |choices| choices.parameter).ok()?;
+        Some(&self.choices[place].names)
+    }
+
+    /// Takes the values of the `earlier` parameters that have the same names, and says which do not.
+    /// Fixed parameters keep their values.
+    pub fn take_values(&mut self, earlier: &Start) -> Result<()> {
+        let known: BTreeMap<_, _> = earlier.places().collect();
+        let mut values = self.values.clone();
+        let mut new = Vec::new();
+        for (tensor, indices) in self.places() {
+            let Some(others) = known.get(tensor) else {
+                new.push(format!("{:?}", excerpt(&tensor.0)));
+                continue;
+            };
+            for (index, other) in
+                indices.zip(others.clone()).filter(|it| self.sigmas[it.0] != Some(0.0))
+            {
+                let value = earlier.values[other];
+                let by_name = |(names, old): (&[String], &[String])| {
+                    let place = names.iter().position(|name| Some(name) == old.get(value as usize));
+                    place.map_or(values[index], |place| place as f64)
+                };
+                let is_possible = !self.bounds[index].log || value > 0.0;
+                let value =
+                    self.names_of(index).zip(earlier.names_of(other)).map_or(value, by_name);
+                values[index] = if is_possible { value } else { values[index] };
             }
         }
+        ensure!(
+            new.len() < self.tensors.len(),
+            "it has none of these parameters: {}",
+            listed(new.into_iter())
+        );
+        if !new.is_empty() {
+            say!(
+                "note: --from has no such parameters, so they keep their first values: {}",
+                listed(new.into_iter())
+            );
+        }
+        self.values = values;
+        Ok(())
     }
 
     /// The names and shapes of the parameters.
@@ -136,7 +242,7 @@ impl Start {
 
     /// The bounds that apply to a parameter. A sigma of zero fixes it.
     fn bounds(&self, index: usize) -> Bounds {
-        let Bounds { mut min, mut max, whole } = self.bounds[index];
+        let given @ Bounds { mut min, mut max, whole, .. } = self.bounds[index];
         let mut value = self.values[index];
         if whole {
             (min, max) = (min.map(f64::ceil), max.map(f64::floor));
@@ -145,13 +251,21 @@ impl Start {
         if self.sigmas[index] == Some(0.0) {
             (min, max) = (Some(value), Some(value));
         }
-        Bounds { min, max, whole }
+        Bounds { min, max, ..given }
     }
 
     /// The sigma of a parameter. `usual` is that of parameters without their own.
     fn sigma(&self, index: usize, usual: Option<f64>) -> Result<f64> {
-        let Bounds { min, max, .. } = self.bounds(index);
-        let by_range = min.zip(max).map(|(min, max)| RANGE_PART * max - RANGE_PART * min);
+        let Bounds { min, max, log, .. } = self.bounds(index);
+        let place = |bound: f64| if log { bound.log10() } else { bound };
+        let by_range =
+            min.zip(max).map(|(min, max)| RANGE_PART * place(max) - RANGE_PART * place(min));
+        // A sigma for all parameters is in their own units.
+        let usual = match self.names_of(index) {
+            Some(_) => Some(CHOICE_SIGMA),
+            None if log => by_range.or(Some(1.0)),
+            None => usual,
+        };
         if by_range == Some(0.0) {
             // A fixed parameter has no probes.
             return Ok(1.0);
@@ -192,7 +306,7 @@ impl Start {
             Domain::new(&settings).free() > 0,
             "all parameters are fixed; give one a sigma above 0, and a max above its min"
         );
-        Ok(BlackBox { list: self.list.clone(), ..settings })
+        Ok(BlackBox { list: self.list.clone(), choices: self.choices.clone(), ..settings })
     }
 
     /// The base model.
@@ -215,21 +329,34 @@ impl Start {
         for (index, (sigma, bounds)) in
             run.sigmas().into_iter().zip(run.bounds_of_each()).enumerate()
         {
-            let is_fixed = bounds.min.is_some() && bounds.min == bounds.max;
             let given = self.bounds(index);
             ensure!(
-                given == Bounds::default() || given == bounds,
+                given == Bounds::default()
+                    || (given == bounds && self.names_of(index) == run.names_of(index)),
                 "the run has other bounds for {}, or another type; {REMEDY}",
                 self.name_of(index)
             );
             ensure!(
-                is_fixed || self.sigmas[index].is_none_or(|given| given == sigma),
+                bounds.is_fixed() || self.sigmas[index].is_none_or(|given| given == sigma),
                 "the run has the sigma {sigma} for {}; {REMEDY}",
                 self.name_of(index)
             );
         }
         Ok(())
     }
+}
+
+/// The name of each parameter of a model, for a table.
+pub(super) fn names(layout: &Layout) -> impl Iterator<Item = String> + '_ {
+    layout.named_tensors().iter().flat_map(|tensor| {
+        (0..tensor.len).map(move |index| {
+            if tensor.shape.is_empty() {
+                tensor.name.clone()
+            } else {
+                format!("{}[{index}]", tensor.name)
+            }
+        })
+    })
 }
 
 /// The name of the parameter with this index among all, for a message.

@@ -63,11 +63,13 @@ impl Tally {
         if self.are_single { "calls" } else { "pairs of calls" }
     }
 
-    fn note_dropped(&mut self, Dropped { why, is_stuck }: &Dropped) {
+    fn note_dropped(&mut self, Dropped { why, is_stuck, is_ambiguous }: &Dropped) {
         self.dropped += 1;
         self.streak += if *is_stuck { STREAK_MAX / 2 } else { 1 };
         let Tally { pairs, dropped, .. } = *self;
-        if self.streak >= STREAK_MAX || (pairs >= JUDGED_FROM && 2 * dropped > pairs) {
+        if *is_ambiguous {
+            self.failure.get_or_insert(format!("your function {why}"));
+        } else if self.streak >= STREAK_MAX || (pairs >= JUDGED_FROM && 2 * dropped > pairs) {
             let which = if 2 * dropped > pairs { "most" } else { "all of the last" };
             let counted = self.counted();
             self.failure.get_or_insert(format!(
@@ -114,7 +116,8 @@ mod tests {
 
     /// The number of pairs after which the run fails.
     fn failing(is_dropped: impl Fn(u64) -> bool, is_stuck: bool) -> Option<u64> {
-        let (mut tally, dropped) = (Tally::default(), Dropped { why: "fails".into(), is_stuck });
+        let (mut tally, dropped) =
+            (Tally::default(), Dropped { why: "fails".into(), is_stuck, is_ambiguous: false });
         (1..=1000).find(|pair| {
             tally.note(&[Ok(1.0), if is_dropped(*pair) { Err(dropped.clone()) } else { Ok(2.0) }]);
             tally.failure.is_some()

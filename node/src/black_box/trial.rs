@@ -115,18 +115,23 @@ impl BlackBoxObjective {
         let Some(function) = &self.function else { return Ok(()) };
         let is_first = function.values.lock().is_empty();
         let mut answers = self.answers(&self.base, 1);
-        if answers[0].as_ref().is_err_and(|dropped| !dropped.is_stuck) {
+        if answers[0].as_ref().is_err_and(|dropped| !dropped.is_stuck && !dropped.is_ambiguous) {
             answers = self.answers(&self.base, TRIES);
         }
         let is_inline = function.parent.is_some();
         match (answers.iter().position(Result::is_ok), answers.pop()) {
             (None, Some(Err(Dropped { why, .. }))) => {
-                let how =
-                    "; it must read a line with a seed and the parameters, and print a number";
-                bail!(
-                    "at the first parameters, your function {why}{}",
-                    if is_inline { "" } else { how }
-                )
+                let has_answered = why.starts_with("has failed") || why.starts_with("returns");
+                let how = match is_inline {
+                    true => "",
+                    false if has_answered => {
+                        "; give first values at which it works, in the table's column value"
+                    }
+                    false => {
+                        "; it must read a line with a seed and the parameters, and print a number"
+                    }
+                };
+                bail!("at the first parameters, your function {why}{how}")
             }
             (Some(seed), _) if is_first => {
                 self.watch_second_call(function);

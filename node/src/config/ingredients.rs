@@ -56,7 +56,9 @@ pub(crate) fn ingredients(
     };
     let by = defenses(manifest).join(" and ");
     let defense = match members {
-        _ if by.is_empty() && manifest.sparse.is_none() => "only clipping".into(),
+        _ if by.is_empty() && manifest.sparse.is_none() && manifest.surrogate().is_none() => {
+            "only clipping".into()
+        }
         _ if by.is_empty() || manifest.faulty == Some(0) => "none against liars".into(),
         Some(..4) => "none against liars, which takes four members".into(),
         Some(_) => by,

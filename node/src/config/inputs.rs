@@ -72,10 +72,13 @@ settings! {
         pub program_timeout: Option<u32>,
         /// Minimize the number that the program after -- prints for a line with a seed and the
         /// parameters. The table has a row for each parameter, with the columns name and value, and
-        /// perhaps sigma, min, max and type. It can also be a list of Fishtest or OpenBench. `-` is the
+        /// perhaps sigma, min, max, type, log, grid and choices. It can also be a list of Fishtest or OpenBench. `-` is the
         /// program that has started this one
         #[serde(skip)]
         pub minimize: Option<String>,
+        /// Like --minimize, for a number that should be high. Friends need neither flag
+        #[serde(skip)]
+        pub maximize: Option<String>,
         /// Calls of that program that a node makes at once [default: one per core; in `local`, the nodes share the cores]
         #[serde(skip)]
         pub workers: Option<u16>,
@@ -174,18 +177,24 @@ impl Inputs {
         self.script.clone_from(&from.script);
         self.orthogonalize = from.orthogonalize;
         self.minimize.clone_from(&from.minimize);
+        self.maximize.clone_from(&from.maximize);
         (self.workers, self.call_timeout) = (from.workers, from.call_timeout);
         self.function.clone_from(&from.function);
     }
 
+    /// The table of a black box's parameters, if one is named.
+    pub(crate) fn table(&self) -> Option<&str> {
+        self.minimize.as_deref().or(self.maximize.as_deref())
+    }
+
     /// Whether `rumormill.minimize` has started this program.
     pub(crate) fn is_from_python(&self) -> bool {
-        self.minimize.as_deref() == Some("-")
+        self.table() == Some("-")
     }
 
     /// The command after `--`, unless it is the black box of `--minimize` or of this run.
     pub(crate) fn training_script(&self, run: Option<&Manifest>) -> &[String] {
-        let is_function = self.minimize.is_some() || run.is_some_and(Manifest::is_black_box);
+        let is_function = self.table().is_some() || run.is_some_and(Manifest::is_black_box);
         if is_function { &[] } else { &self.script }
     }
 

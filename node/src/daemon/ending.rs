@@ -13,7 +13,7 @@ use crate::daemon::error::DaemonError;
 use crate::daemon::peers::address_book::AddressBook;
 use crate::daemon::peers::private_runs::invited_members;
 use crate::daemon::report::summary::NodeSummary;
-use crate::daemon::report::{classes, members};
+use crate::daemon::report::classes;
 use crate::daemon::setup::{Ending, NodeEnd};
 use crate::daemon::state::Daemon;
 use crate::net::IdleNetwork;
@@ -128,8 +128,7 @@ impl Daemon {
             });
         }
         self.save_members();
-        let members = members::exported(&members::contributions(&self.protocol, &self.names));
-        let report = self.compute.take_report(&self.protocol, members);
+        let report = self.compute.take_report(&self.protocol, &self.names);
         let missing = match ending {
             Ending::Certified => String::new(),
             _ => self.protocol.missing(),
@@ -140,7 +139,12 @@ impl Daemon {
         if let Some(history) = &mut self.reports.history
             && let Some(train_loss) = history.points.last().map(|last| last.train_loss)
         {
-            let quality = Quality { train_loss, test: report.test.clone(), took: Duration::ZERO };
+            let quality = Quality {
+                train_loss,
+                test: report.test.clone(),
+                took: Duration::ZERO,
+                parameters: history.parameters.clone(),
+            };
             let age = self.life.started.elapsed();
             history.note_quality(&self.protocol, &mut self.disk, age, quality);
             #[cfg(feature = "cli")]

@@ -154,9 +154,10 @@ impl Daemon {
             self.reports.publish(&self.protocol, &self.network, &mut self.disk);
         }
         self.reports.tell_members(&self.protocol, &self.names);
-        let has_finished = self.compute.report_if_finished(&self.protocol, || {
-            members::exported(&members::contributions(&self.protocol, &self.names))
-        });
+        let has_finished = self.compute.report_if_finished(&self.protocol, &self.names);
+        if let Some(backup) = &mut self.compute.backup {
+            backup.make_if_due(&self.protocol, &self.compute.trainer);
+        }
         if let Some(history) = &mut self.reports.history {
             let age = self.life.started.elapsed();
             history.follow(&self.protocol, &mut self.disk, &self.compute.trainer, age);

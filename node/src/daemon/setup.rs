@@ -17,6 +17,7 @@ use tokio::sync::watch;
 use crate::config::emulation::Emulation;
 use crate::cost::limits::Limits;
 use crate::daemon::compute::OnModel;
+use crate::daemon::compute::backup::OnBackup;
 use crate::daemon::peers::Peering;
 use crate::daemon::report::history::HistoryFiles;
 use crate::daemon::report::status_report::StatusReport;
@@ -155,6 +156,8 @@ pub struct Reporting {
     pub wait: Option<watch::Receiver<Option<ShownWait>>>,
     /// What gets the model as soon as the run is finished, or when the node ends before.
     pub on_model: Option<OnModel>,
+    /// What gets the model now and then before that.
+    pub on_backup: Option<OnBackup>,
 }
 
 /// How a node ended.

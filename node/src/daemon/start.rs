@@ -10,6 +10,7 @@ use tokio::sync::{mpsc, watch};
 use tracing::{error, info};
 
 use crate::daemon::compute::Compute;
+use crate::daemon::compute::backup::Backup;
 use crate::daemon::compute::trainer::Trainer;
 use crate::daemon::error::DaemonError;
 use crate::daemon::fault::Faults;
@@ -74,7 +75,8 @@ impl Daemon {
             training.labels,
             reporting.on_model,
         );
-        let compute = compute.with_baseline(training.baseline);
+        let mut compute = compute.with_baseline(training.baseline);
+        compute.backup = reporting.on_backup.map(Backup::new);
         let protocol = restore(&manifest, &keys, &config, &mut storage, &compute.trainer)?;
         if manifest.is_of_earlier_release() && !protocol.is_finished() {
             return Err(DaemonError::EarlierRelease);

@@ -40,8 +40,10 @@ flags! {
         program: Option<Program>,
         #[arg(long, value_name = "SECONDS", requires = "program", value_parser = clap::value_parser!(u32).range(1..), help = Inputs::help("program_timeout"))]
         program_timeout: Option<u32>,
-        #[arg(long, value_name = "TABLE", requires = "script", help = Inputs::help("minimize"))]
+        #[arg(long, value_name = "TABLE", group = "parameter_table", requires = "script", help = Inputs::help("minimize"))]
         minimize: Option<String>,
+        #[arg(long, value_name = "TABLE", group = "parameter_table", requires = "script", help = Inputs::help("maximize"))]
+        maximize: Option<String>,
         #[arg(long, value_name = "N", value_parser = clap::value_parser!(u16).range(1..=1024), help = Inputs::help("workers"))]
         workers: Option<u16>,
         #[arg(long, value_name = "SECONDS", value_parser = clap::value_parser!(u32).range(1..), help = Inputs::help("call_timeout"))]

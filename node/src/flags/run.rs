@@ -54,10 +54,10 @@ flags! {
         #[arg(long)]
         seconds: Option<f64>,
         /// With --minimize: the width of probes, for parameters without their own. It should make a clear difference to the number
-        #[arg(long, requires = "minimize", allow_negative_numbers = true)]
+        #[arg(long, requires = "parameter_table", allow_negative_numbers = true)]
         sigma: Option<f64>,
         /// With --minimize: calls of all members together [default: 10000, unless --seconds or --rounds is given]
-        #[arg(long, value_name = "CALLS", requires = "minimize", conflicts_with = "rounds")]
+        #[arg(long, value_name = "CALLS", requires = "parameter_table", conflicts_with = "rounds")]
         evaluations: Option<u64>,
         /// Seed of the base model, the shards and, for `local`, the nodes' keys [default: 1]
         #[arg(long)]

@@ -111,6 +111,7 @@ async fn start(
     };
     let reporting = Reporting {
         on_model: Some(on_model),
+        on_backup: None,
         wait: Some(remote.wait.clone()),
         ..Reporting::default()
     };

@@ -7,10 +7,11 @@ use std::sync::{Arc, OnceLock};
 use anyhow::{Context, Result, bail};
 use rumormill::data::Dataset;
 use rumormill::model::objective::ModelSpec;
+use rumormill::model::params::State;
 use rumormill::run::failure::Failure;
 use rumormill::sparse::settings::ENDLESS_STEPS;
 
-use crate::black_box::PARAMETERS_NAME;
+use crate::black_box::{CALLS_NAME, PARAMETERS_NAME};
 use crate::config::busy::busy;
 use crate::config::run_file::RunFile;
 use crate::daemon::compute::{FinalModel, OnModel};
@@ -134,13 +135,34 @@ impl Keeper {
         (Box::new(on_model), was_written)
     }
 
+    /// Keeps the model of a run that goes on, so that a kill does not lose it.
+    pub(crate) fn back_up(&self, folder: &RunFolder, state: &State, round: u64) -> Result<()> {
+        let run = &self.file.run;
+        let origin = provenance(&self.file, round, None, None);
+        folder.fill(|path| export_folder(path, &self.file, &self.dataset, state, origin))?;
+        folder.describe(About {
+            data: run.data.clone(),
+            model: run.model.clone(),
+            quality: format!("after round {round}"),
+            run: Some(run.run_id().to_string()),
+            unfinished_run: Some(run.run_id().to_string()),
+            ..About::default()
+        })
+    }
+
     /// Writes the model. If one place fails, the other one still gets it.
     pub(crate) fn write(&self, folder: Option<&RunFolder>, model: &FinalModel<'_>) -> Result<()> {
         let FinalModel { round, state, test, .. } = *model;
         let write = |path: &Path| {
             busy("writing the model", || {
                 let origin = provenance(&self.file, round, model.past, model.members.clone());
-                export_folder(path, &self.file, &self.dataset, state, origin)
+                export_folder(path, &self.file, &self.dataset, state, origin)?;
+                let Some((calls, settings)) =
+                    model.calls.as_ref().zip(self.file.run.black_box.as_ref())
+                else {
+                    return Ok(());
+                };
+                write_atomically(&path.join(CALLS_NAME), calls.table(state, settings)?)
             })
         };
         // The folder must still be new when the node goes on. But the run of a script without a limit has no other end.

@@ -13,7 +13,7 @@ use crate::storage::identity;
 
 /// The files and folders that these settings name, also within their commands.
 fn files_of(inputs: &Inputs) -> Vec<PathBuf> {
-    let named = [&inputs.test, &inputs.weights, &inputs.base, &inputs.minimize];
+    let named = [&inputs.test, &inputs.weights, &inputs.base, &inputs.minimize, &inputs.maximize];
     let named = named.into_iter().flatten().chain([&inputs.data]);
     let mut files: Vec<PathBuf> = named.map(PathBuf::from).collect();
 

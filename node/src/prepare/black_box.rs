@@ -1,5 +1,6 @@
 //! Runs that minimize a black box: their flags, their first calls, and their manifest.
 
+use std::path::Path;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -15,7 +16,9 @@ use rumormill::search::differ;
 use rumormill::subspace::black_box::Domain;
 use rumormill::subspace::black_box::noise::NOISE_MAX;
 
-use crate::black_box::{BlackBoxObjective, Findings, Function, Parent, Pool, Start, Workers};
+use crate::black_box::{
+    BlackBoxObjective, Findings, Function, PARAMETERS_NAME, Parent, Pool, Start, Workers,
+};
 use crate::config::busy::busy;
 use crate::config::inputs::Inputs;
 use crate::config::run_file::RunFile;
@@ -25,6 +28,7 @@ use crate::prepare::prepared::{Loaded, Prepared, cores};
 use crate::prepare::program::{dataset, read_base};
 use crate::prepare::task::TrainingTask;
 use crate::program::check_tensors;
+use crate::storage::models::MODEL;
 use crate::storage::weights;
 
 /// The default number of calls, and the default time of one in seconds.
@@ -63,7 +67,7 @@ impl Inputs {
     /// The function after `--`, if there is one. No call may last longer than a run's `limit_s`.
     fn function(&self, nodes: usize, limit_s: Option<f64>) -> Result<Option<Arc<Function>>> {
         let make = || {
-            let (start, parent) = match self.minimize.as_deref() {
+            let (start, parent) = match self.table() {
                 None => (None, None),
                 Some("-") => Parent::connect().map(Some).context("x0")?.unzip(),
                 Some(path) => (Some(Start::of_table(path).with_context(|| path.to_owned())?), None),
@@ -102,9 +106,7 @@ impl RunDescription {
     fn start(&self, function: &Function) -> Result<Start> {
         let mut start = function.start.clone().context("name the parameters with --minimize")?;
         if let Some(earlier) = &self.from {
-            let (tensors, values) = weights::read(earlier).context("--from")?;
-            check_tensors(&start.tensors(), &tensors, "function").context("--from")?;
-            start.take_values(values.into_iter().map(f64::from));
+            start.take_values(&earlier_result(earlier).context("--from")?).context("--from")?;
         }
         Ok(start)
     }
@@ -119,7 +121,8 @@ impl RunDescription {
         members: usize,
         call_s: f64,
     ) -> Result<BlackBox> {
-        let settings = start.settings(self.sigma, calls, members)?;
+        let maximizes = self.inputs.maximize.is_some();
+        let settings = BlackBox { maximizes, ..start.settings(self.sigma, calls, members)? };
         if self.step.size().is_some() || start.values.len() > ADAPTIVE_MAX {
             return Ok(settings);
         }
@@ -161,6 +164,7 @@ impl RunDescription {
         let mut objective = BlackBoxObjective {
             function: Some(function.clone()),
             base,
+            settings: untried.clone(),
             domain,
             seeds: 0,
             is_exact: false,
@@ -255,6 +259,17 @@ impl RunDescription {
     }
 }
 
+/// The parameters of an earlier result. Its table has all their digits, and the names of choices.
+fn earlier_result(path: &Path) -> Result<Start> {
+    let table = path.with_file_name(PARAMETERS_NAME);
+    let table = if path.is_dir() { path.join(PARAMETERS_NAME) } else { table };
+    if (path.is_dir() || path.ends_with(MODEL)) && table.exists() {
+        return Start::of_table(&table.to_string_lossy());
+    }
+    let (tensors, values) = weights::read(path)?;
+    Ok(Start::of_tensors(tensors, values.into_iter().map(f64::from).collect()))
+}
+
 /// The number of seeds with which the last model is measured.
 fn seeds(calls: u64, members: usize, is_exact: bool) -> usize {
     let least = NOISY_SEEDS.min(calls / 25).max(SEEDS[0]);
@@ -274,10 +289,20 @@ pub(super) fn load(file: &RunFile) -> Result<Loaded> {
             && start.map(bits) == base.doubles().map(bits),
         "run.black_box does not fit the base model; make a new run"
     );
+    ensure!(
+        settings.maximizes || file.node.inputs.maximize.is_none(),
+        "the run minimizes its function; leave out --maximize, or make a new run in another file than run.toml"
+    );
     let function = file.node.inputs.function(1, None)?;
     let is_exact = settings.adaptive.as_ref().is_some_and(|adaptive| adaptive.noise == 0.0);
-    let objective =
-        BlackBoxObjective { function, base, domain, seeds: run.batch as usize, is_exact };
+    let objective = BlackBoxObjective {
+        function,
+        base,
+        settings: settings.clone(),
+        domain,
+        seeds: run.batch as usize,
+        is_exact,
+    };
     if let Some(start) = objective.function.as_ref().and_then(|function| function.start.as_ref()) {
         check_tensors(&start.tensors(), &objective.tensors(), "function")?;
         start.check_against(settings)?;
@@ -291,6 +316,7 @@ pub(super) fn load(file: &RunFile) -> Result<Loaded> {
     })?;
     let first = objective.values_at(&objective.base, 1).pop();
     if let (Some(own), Ok(theirs)) = (first, run.data_hash.parse()) {
+        let [own, theirs] = [own, theirs].map(|value| settings.shown(value));
         ensure!(
             !differ(own, theirs, 2f64.powi(run.subspace.scale_exponent)),
             "at the first parameters and seed 0, your function gives {own}, but the creator's gives {theirs}; use the same \

@@ -57,7 +57,7 @@ impl RunFile {
         };
         let loaded = match spec {
             ModelSpec::BlackBox => crate::prepare::black_box::load(self)?,
-            _ if self.node.inputs.minimize.is_some() => bail!(
+            _ if self.node.inputs.table().is_some() => bail!(
                 "this run trains {spec}, and minimizes no function; leave --minimize out, or name another run"
             ),
             ModelSpec::Script => crate::prepare::script::load(self)?,

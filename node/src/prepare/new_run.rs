@@ -97,7 +97,7 @@ impl RunDescription {
                 let is_defended =
                     self.is_defended || (has_liars && founders.count() >= 4 && !self.is_spsa());
                 let asked = RunDescription { is_defended, ..self.clone() };
-                match self.inputs.minimize {
+                match self.inputs.table() {
                     Some(_) => asked.prepare_black_box(founders, nodes)?,
                     None => asked.prepare_model(founders, nodes, processes, choice)?,
                 }

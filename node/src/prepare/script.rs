@@ -46,7 +46,7 @@ impl RunDescription {
 
     /// If there is a script, refuses the flags that it decides itself.
     pub(crate) fn check_for_script(&self) -> Result<()> {
-        if self.inputs.minimize.is_some() {
+        if self.inputs.table().is_some() {
             return self.check_for_black_box();
         }
         if self.inputs.script.is_empty() {

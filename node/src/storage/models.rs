@@ -193,18 +193,26 @@ impl RunFolder {
         Ok(std::fs::remove_dir(unfinished)?)
     }
 
-    /// Notes that the run has ended. Now and then, the user is told how much space all models need.
+    /// Notes what the run has made so far.
     ///
     /// # Errors
     /// The system refused.
-    pub fn finish(&self, about: About) -> Result<()> {
+    pub fn describe(&self, about: About) -> Result<()> {
         let earlier = self.path.parent().map(ended).unwrap_or_default();
         let number = earlier.first().map_or(0, |last| last.about.number).saturating_add(1);
         let ended = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_secs();
         write_atomically(
             &self.path.join(ABOUT),
             serde_json::to_vec(&About { ended, number, ..about })?,
-        )?;
+        )
+    }
+
+    /// Notes that the run has ended. Now and then, the user is told how much space all models need.
+    ///
+    /// # Errors
+    /// The system refused.
+    pub fn finish(&self, about: About) -> Result<()> {
+        self.describe(about)?;
         let all = self.path.parent().map(with_model).unwrap_or_default();
         if all.len().max(1).is_multiple_of(TOLD_COUNT) || bytes_of(&all) > TOLD_BYTES {
             say!("{}", space_of(&all));

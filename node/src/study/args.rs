@@ -16,7 +16,7 @@ use crate::program::python::Interpreter;
 
 /// The flags of `local` that a study lacks. It keeps no model, has no page, and must be repeatable.
 const LOCAL_ONLY: &str = "algorithm baseline processes without_run export trace page no_page ui tensorboard \
-    script reward minimize sigma evaluations workers call_timeout precision unit_ms \
+    script reward minimize maximize sigma evaluations workers call_timeout precision unit_ms \
     exchange_factor margin penalty smoothness momentum";
 
 /// The defaults that a study writes down, so that a later release can repeat it.

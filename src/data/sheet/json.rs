@@ -14,7 +14,7 @@ const SHAPE: &str =
     "write an object per line, or a list of objects (in pandas: orient=\"records\")";
 
 /// The keys and values of an object, in the file's order.
-struct Entries(Vec<(String, Json)>);
+pub(crate) struct Entries(pub(crate) Vec<(String, Json)>);
 
 impl<'de> Deserialize<'de> for Entries {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Entries, D::Error> {

@@ -13,8 +13,13 @@ pub(super) enum Role {
     Sigma,
     Min,
     Max,
-    /// `int` or `float`.
+    /// `int`, `float` or `choice`.
     Type,
+    /// Yes or no, or `log` or `linear`.
+    Log,
+    Grid,
+    /// The names among which it chooses.
+    Choices,
     /// Yes or no.
     Whole,
     /// Yes or no.
@@ -24,7 +29,7 @@ pub(super) enum Role {
 }
 
 /// The headers of each role, without capitals, blanks and underscores. The first one is the usual one.
-const HEADERS: [(Role, &[&str]); 9] = [
+const HEADERS: [(Role, &[&str]); 12] = [
     (Role::Name, &["name", "parameter", "param", "parametername", "option", "variable"]),
     (
         Role::Value,
@@ -45,6 +50,9 @@ const HEADERS: [(Role, &[&str]); 9] = [
     (Role::Min, &["min", "minimum", "minvalue", "lower", "lowerbound", "low", "lb"]),
     (Role::Max, &["max", "maximum", "maxvalue", "upper", "upperbound", "high", "ub"]),
     (Role::Type, &["type", "dtype"]),
+    (Role::Log, &["log", "scale", "logscale"]),
+    (Role::Grid, &["grid"]),
+    (Role::Choices, &["choices", "categories"]),
     (Role::Whole, &["int", "integer", "integrality", "whole"]),
     (Role::Fixed, &["fixed", "frozen"]),
     (Role::Rate, &["rend"]),
@@ -155,7 +163,7 @@ impl Roles {
         let has = |role| roles.contains(&Some(role));
         if !has(Role::Value) {
             match numbers[..] {
-                [] if has(Role::Min) && has(Role::Max) => {}
+                [] if (has(Role::Min) && has(Role::Max)) || has(Role::Choices) => {}
                 [] => return Err("no column has the first values; add one called value".into()),
                 [only] if !has(Role::Min) && !has(Role::Max) => {
                     roles[only] = Some(Role::Value);
@@ -169,11 +177,15 @@ impl Roles {
                 }
             }
         }
+        if header.iter().any(|name| plain_name(name) == "step") && roles.contains(&Some(Role::Min))
+        {
+            notes.push("the column step is read as sigma; if it is the distance between the allowed values, as in Optuna, call it grid".into());
+        }
         let mut left_out = unknown(&roles);
         left_out.retain(|column| !header[*column].is_empty());
         if !left_out.is_empty() {
             notes.push(format!(
-                "these columns are left out: {}. The known ones are name, value, sigma, min, max, type and fixed",
+                "these columns are left out: {}. The known ones are name, value, sigma, min, max, type, log, grid, choices and fixed",
                 crate::listed(left_out.into_iter().map(quoted))
             ));
         }

@@ -4,6 +4,7 @@
 //! an engine tuner's list.
 
 mod columns;
+mod foreign;
 #[cfg(test)]
 mod tests;
 
@@ -15,7 +16,7 @@ pub use columns::Tuner;
 use columns::{Role, Roles, role_of};
 
 use crate::cells::{Columns, plain_name};
-use crate::file::DataFile;
+use crate::file::{DataFile, FileFormat};
 use crate::kind::{self, Clues, DecimalMark, Unclear};
 use crate::sheet::{Sheet, repeats};
 use crate::{encoding, excerpt};
@@ -35,6 +36,12 @@ pub struct Parameter {
     pub max: Option<f64>,
     /// Whether it is a whole number.
     pub is_whole: bool,
+    /// Whether it is searched by its logarithm.
+    pub is_log: bool,
+    /// The distance between its values, if they are on a grid.
+    pub grid: Option<f64>,
+    /// The names among which it chooses, if it does. Its value is the index of one.
+    pub choices: Vec<String>,
     /// The last cell of an engine tuner's row.
     pub rate: Option<f64>,
 }
@@ -53,12 +60,12 @@ pub struct Parameters {
 const FORM: &str =
     "write a row for each parameter: its name, its first value, and perhaps its sigma";
 
-const NUMBERS: [Role; 5] = [Role::Value, Role::Sigma, Role::Min, Role::Max, Role::Rate];
+const NUMBERS: [Role; 6] = [Role::Value, Role::Sigma, Role::Min, Role::Max, Role::Grid, Role::Rate];
 
 /// Cells that give no sigma, and no bound.
 const NOTHING: [&str; 7] = ["", "-", "–", "none", "null", "na", "n/a"];
 
-/// What OpenBench takes for a `c_end` of zero, if the parameter is whole.
+/// What OpenBench takes for a whole parameter whose digest shows a `c_end` of zero.
 const OPEN_BENCH_WHOLE_SIGMA: f64 = 0.5;
 
 /// Names of a last row that adds the others up.
@@ -70,8 +77,15 @@ const TOTALS: [&str; 6] = ["total", "totals", "grandtotal", "sum", "summe", "ges
 /// What is wrong, and in which line.
 pub fn parameters(bytes: &[u8]) -> Result<Parameters, String> {
     let mut file = DataFile::new(bytes.to_vec(), None);
-    if file.format.is_none() {
-        file.bytes = without_remarks(&encoding::text(bytes)?.0).into_bytes();
+    if matches!(file.format, None | Some(FileFormat::Jsonl)) {
+        let text = encoding::text(bytes)?.0;
+        if let Some(rows) = foreign::rows_of_object(&text) {
+            file = DataFile::new(rows.into_bytes(), None);
+        } else if file.format.is_none() {
+            let text = without_remarks(&text);
+            foreign::refuse(&text)?;
+            file.bytes = text.into_bytes();
+        }
     }
     let sheet = file.sheet(&Columns::default(), true)?;
     let mut rows = Vec::from_iter(sheet.rows().map(split_at_blanks).skip_while(is_title));
@@ -204,6 +218,15 @@ fn decimal_mark(
     }
 }
 
+/// What the column `type` can say.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Kind {
+    Float,
+    Whole,
+    Log,
+    Choice,
+}
+
 /// Reads the rows of a table whose columns are known.
 struct Reader<'a> {
     sheet: &'a Sheet<'a>,
@@ -242,12 +265,51 @@ impl Reader<'_> {
         }
     }
 
-    fn has_whole_type(&self, row: &StringRecord) -> Result<bool, String> {
+    fn kind(&self, row: &StringRecord) -> Result<Kind, String> {
         match self.cell(row, Role::Type).to_lowercase().as_str() {
-            "int" | "integer" | "whole" | "spin" => Ok(true),
-            "" | "float" | "double" | "real" | "continuous" => Ok(false),
-            other => Err(format!("the type {:?} is unknown; write int or float", excerpt(other))),
+            "" if !self.cell(row, Role::Choices).is_empty() => Ok(Kind::Choice),
+            "int" | "integer" | "whole" | "spin" => Ok(Kind::Whole),
+            "" | "float" | "double" | "real" | "continuous" => Ok(Kind::Float),
+            "log" | "loguniform" => Ok(Kind::Log),
+            "choice" | "categorical" => Ok(Kind::Choice),
+            other => {
+                Err(format!("the type {:?} is unknown; write int, float or choice", excerpt(other)))
+            }
         }
+    }
+
+    fn is_log(&self, row: &StringRecord) -> Result<bool, String> {
+        match self.cell(row, Role::Log).to_lowercase().as_str() {
+            "log" | "logarithmic" => Ok(true),
+            "lin" | "linear" => Ok(false),
+            _ => self.answer(row, Role::Log).map_err(|problem| problem + "; write log or linear"),
+        }
+    }
+
+    /// A row that chooses among names. Without a value, it begins with the first one.
+    fn choice(&self, row: &StringRecord, name: &str) -> Result<Parameter, String> {
+        let list = self.cell(row, Role::Choices).trim_matches(['[', ']', '{', '}', '(', ')']);
+        let separators: &[char] = if list.contains(['|', ';']) { &['|', ';'] } else { &[','] };
+        let word = |word: &str| word.trim().trim_matches(['\'', '"']).to_owned();
+        let choices: Vec<String> = list.split(separators).map(word).collect();
+        if choices.iter().any(|it| it.is_empty() || it.contains(char::is_whitespace)) {
+            return Err(format!(
+                "{:?} needs a column choices with words like greedy|beam|exact, each without blanks",
+                excerpt(name)
+            ));
+        }
+        let value = self.cell(row, Role::Value);
+        let index = choices.iter().position(|it| value.is_empty() || *it == word(value));
+        let index = index.ok_or(format!("{:?} is none of the choices", excerpt(value)))?;
+        let sigma = self.answer(row, Role::Fixed)?.then_some(0.0);
+        let sigma = sigma.or(self.number(row, Role::Sigma)?);
+        Ok(Parameter {
+            name: name.into(),
+            value: index as f64,
+            sigma,
+            choices,
+            ..Parameter::default()
+        })
     }
 
     fn parameter(&self, row: &StringRecord) -> Result<Parameter, String> {
@@ -261,15 +323,38 @@ impl Reader<'_> {
         if name.is_empty() || name.parse::<f64>().is_ok_and(f64::is_finite) {
             return Err(format!("does not begin with a name; {FORM}"));
         }
+        let kind = self.kind(row)?;
+        if kind == Kind::Choice {
+            return self.choice(row, name);
+        }
+        let is_log = kind == Kind::Log || self.is_log(row)?;
         let (min, max) = (self.number(row, Role::Min)?, self.number(row, Role::Max)?);
-        let middle = min.zip(max).map(|(min, max)| min / 2.0 + max / 2.0);
+        let middle = min.zip(max).map(|(min, max)| {
+            if is_log && min > 0.0 {
+                (min.sqrt() * max.sqrt()).max(min).min(max)
+            } else {
+                min / 2.0 + max / 2.0
+            }
+        });
         let value = self.number(row, Role::Value)?.or(middle);
         let value = value.ok_or(format!("{:?} has no value; {FORM}", excerpt(name)))?;
         let sigma =
             if self.answer(row, Role::Fixed)? { Some(0.0) } else { self.number(row, Role::Sigma)? };
-        let is_whole = self.has_whole_type(row)? || self.answer(row, Role::Whole)?;
+        let is_whole = kind == Kind::Whole || self.answer(row, Role::Whole)?;
         let rate = self.number(row, Role::Rate)?;
-        let mut parameter = Parameter { name: name.into(), value, sigma, min, max, is_whole, rate };
+        let grid = self.number(row, Role::Grid)?;
+        let mut parameter = Parameter {
+            name: name.into(),
+            value,
+            sigma,
+            min,
+            max,
+            is_whole,
+            is_log,
+            grid,
+            choices: Vec::new(),
+            rate,
+        };
         match self.roles.tuner {
             Some(Tuner::Fishtest) => parameter.is_whole = is_engine_option(&parameter),
             Some(Tuner::OpenBench) => {
@@ -277,9 +362,9 @@ impl Reader<'_> {
                 let has_decimals = |role| self.cell(row, role).contains(['.', ',']);
                 if self.roles.column(Role::Type).is_none() {
                     parameter.is_whole = !has_decimals(Role::Min) && !has_decimals(Role::Max);
-                }
-                if parameter.is_whole && sigma == Some(0.0) {
-                    parameter.sigma = Some(OPEN_BENCH_WHOLE_SIGMA);
+                    if parameter.is_whole && sigma == Some(0.0) {
+                        parameter.sigma = Some(OPEN_BENCH_WHOLE_SIGMA);
+                    }
                 }
             }
             None => {}

@@ -47,6 +47,7 @@ fn bounds_and_whole_numbers_come_from_columns_and_from_the_lists_of_tuners() {
         max: Some(480.0),
         is_whole: true,
         rate: Some(0.002),
+        ..Parameter::default()
     };
     assert_eq!(first("Razor,240,0,480,24,0.0020"), razor);
     assert_eq!(first("Razor, int, 240.0, 0.0, 480.0, 24.0, 0.002"), razor);
@@ -70,14 +71,47 @@ fn a_small_step_of_fishtest_leaves_an_option_whole() {
 }
 
 #[test]
-fn open_bench_goes_on_from_its_digest_and_tunes_whole_numbers_without_a_step() {
+fn open_bench_goes_on_from_its_digest_and_a_step_of_zero_in_a_list_fixes_a_parameter() {
     let digest = "Name,Curr,Start,Min,Max,C,C_end,R,R_end\n\
         Razor,251.3000,240,0,480,30.0000,0.0000,0.0010,0.0020\n\
         Base,1.2500,1.0000,0.0000,2.0000,0.2000,0.1000,0.0010,0.0020\n";
     assert_eq!(read(digest).unwrap()[0], ("Razor".into(), 251.3, Some(0.5)));
     let rows = parameters(digest.as_bytes()).unwrap().rows;
     assert_eq!([rows[0].is_whole, rows[1].is_whole], [true, false]);
-    assert_eq!(first("Depth, int, 3, 1, 6, 0, 0.002").sigma, Some(0.5));
+    assert_eq!(first("Depth, int, 3, 1, 6, 0, 0.002").sigma, Some(0.0));
+}
+
+#[test]
+fn log_scales_grids_and_choices_come_from_their_columns() {
+    for text in [
+        "name,low,high,log\ncost,0.001,1000,True",
+        "name,min,max,scale\ncost,0.001,1000,log",
+        "name,min,max,type\ncost,0.001,1000,loguniform",
+    ] {
+        assert!(first(text).is_log && (first(text).value - 1.0).abs() < 1e-12, "{text}");
+    }
+    assert_eq!(first("name,value,min,max,grid\nbatch,32,4,64,2").grid, Some(2.0));
+    for list in
+        ["\"greedy,beam,exact\"", "greedy | beam | exact", "\"['greedy', 'beam', 'exact']\""]
+    {
+        let solver = first(&format!(
+            "name,type,value,choices\nsolver,categorical,beam,{list}\nrate,float,0.8,"
+        ));
+        assert_eq!(
+            (solver.value, solver.choices),
+            (1.0, ["greedy", "beam", "exact"].map(String::from).into())
+        );
+    }
+    assert_eq!(first("name,choices\nsize,16|32").value, 0.0);
+    let notes = parameters(b"name,value,min,max,step\nbatch,32,4,64,2").unwrap().notes;
+    assert!(notes[0].contains("call it grid"), "{notes:?}");
+}
+
+#[test]
+fn an_object_of_parameters_is_read_in_its_order() {
+    let cells = r#"{"value": 4, "min_value": 1, "max_value": 9, "step": 2}"#;
+    let text = format!("{{\n\"Margin\": {cells},\n\"Depth\": {cells}\n}}");
+    assert_eq!(read(text), Ok(["Margin", "Depth"].map(|it| (it.into(), 4.0, Some(2.0))).into()));
 }
 
 #[test]
@@ -98,6 +132,11 @@ fn a_wrong_row_is_named() {
         ),
         ("name;value\na;1.200\n", "it is unclear whether the mark in \"1.200\""),
         ("name,value,type\na,1,bool\n", "line 2: the type \"bool\" is unknown"),
+        ("name,value,choices\na,c,a|b\n", "line 2: \"c\" is none of the choices"),
+        ("name,type,choices\na,choice,very slow|fast\n", "line 2: \"a\" needs a column choices"),
+        ("name,value,scale\na,1,sqrt\n", "line 2: \"sqrt\" is neither yes nor no; write log"),
+        ("# name switch\nmode \"--mode \" c (fast,fair)\n", "is a file of irace"),
+        ("decay real [0.01, 1] [0.5]\n", "is a file of SMAC"),
         ("", "has no parameter"),
     ] {
         assert!(

@@ -17,6 +17,9 @@ const SIGMAS_MAX: usize = 10_000;
 /// The same for [`BlackBox::bounds`].
 const BOUNDS_MAX: usize = 2_000;
 
+/// The same for the bytes of all names in [`BlackBox::choices`].
+const NAMES_LEN_MAX: usize = 1 << 16;
+
 /// Maximum number of parameters whose probes adapt. Each height's outcome has four numbers for each. A larger model needs millions
 /// of calls before narrower probes would help.
 pub const ADAPTIVE_MAX: usize = 1024;
@@ -61,13 +64,33 @@ pub struct Bounds {
     /// Whether they are whole numbers.
     #[serde(skip_serializing_if = "is_default")]
     pub whole: bool,
+    /// Whether they are searched by their logarithm. The sigma then counts powers of ten.
+    #[serde(skip_serializing_if = "is_default")]
+    pub log: bool,
+    /// The distance between them, if they are on a grid. That begins at the lowest one, or at zero.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub grid: Option<f64>,
 }
 
 impl Bounds {
+    /// Whether they allow only one value.
+    pub fn is_fixed(&self) -> bool {
+        self.min.is_some() && self.min == self.max
+    }
+
+    /// Whether a grid has room for a second value.
+    pub fn has_two_values(&self) -> bool {
+        let range = self.max.zip(self.min).map_or(f64::INFINITY, |(max, min)| max - min);
+        self.grid.is_none_or(|step| step <= range * (1.0 + f64::EPSILON * 8.0))
+    }
+
     fn are_possible(&self) -> bool {
         let is_possible = |bound: &f64| bound.is_finite() && (!self.whole || bound.fract() == 0.0);
         self.min.iter().chain(&self.max).all(is_possible)
             && self.min.zip(self.max).is_none_or(|(min, max)| min <= max)
+            && self.grid.is_none_or(|step| step > 0.0 && is_possible(&step) && !self.log)
+            && (self.is_fixed() || self.has_two_values())
+            && (!self.log || self.min.iter().chain(&self.max).all(|bound| *bound > 0.0))
     }
 }
 
@@ -125,6 +148,30 @@ pub enum EngineList {
     OpenBench(Vec<f64>),
 }
 
+/// A parameter that is one of some names. Its value is the index of that name.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct Choices {
+    /// Its index among all parameters.
+    pub parameter: usize,
+    /// The words that the function gets.
+    pub names: Vec<String>,
+}
+
+impl Choices {
+    /// The bounds of such a parameter.
+    pub fn bounds(&self) -> Bounds {
+        let last = self.names.len() as f64 - 1.0;
+        Bounds { min: Some(0.0), max: Some(last), whole: true, ..Bounds::default() }
+    }
+
+    /// Whether a name is one word, which a line of the function can carry.
+    pub fn is_name(name: &str) -> bool {
+        !name.is_empty()
+            && !name.contains(|letter: char| letter.is_whitespace() || letter.is_control())
+    }
+}
+
 /// The settings of a black box.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
@@ -149,6 +196,12 @@ pub struct BlackBox {
     /// Absent if the result is an ordinary table.
     #[serde(default, skip_serializing_if = "is_default")]
     pub list: Option<EngineList>,
+    /// The parameters that are choices, in their order.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub choices: Vec<Choices>,
+    /// Whether the highest value is wanted. The run then minimizes its negative.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub maximizes: bool,
 }
 
 fn run_lengths<T: Copy + PartialEq>(values: &[T]) -> Vec<(u32, T)> {
@@ -179,6 +232,8 @@ impl BlackBox {
             bounds: Vec::new(),
             adaptive: None,
             list: None,
+            choices: Vec::new(),
+            maximizes: false,
         }
     }
 
@@ -196,6 +251,17 @@ impl BlackBox {
             (self.pairs, self.pairs_max) = pairs(calls, members, least);
         }
         BlackBox { adaptive: Some(adaptive), ..self }
+    }
+
+    /// The function's value for one that the run minimizes, or the other way round.
+    pub fn shown(&self, value: f64) -> f64 {
+        if self.maximizes { 0.0 - value } else { value }
+    }
+
+    /// The names of a parameter, if it is a choice.
+    pub fn names_of(&self, parameter: usize) -> Option<&[String]> {
+        let place = self.choices.binary_search_by_key(&parameter, |choices| choices.parameter);
+        Some(&self.choices[place.ok()?].names)
     }
 
     /// The model of its search, if it has one.
@@ -240,6 +306,28 @@ impl BlackBox {
                 && self.bounds.iter().all(|(_, bounds)| bounds.are_possible()),
             "black_box.bounds",
             "must cover {parameters} parameters, each with a min that is at most its max"
+        );
+        let names = self.choices.iter().flat_map(|choices| &choices.names);
+        let bytes: usize = names.clone().map(|name| name.len() + 3).sum();
+        require!(
+            bytes <= NAMES_LEN_MAX,
+            "black_box.choices",
+            "have {bytes} bytes, at most {NAMES_LEN_MAX}; let the function look long names up"
+        );
+        let has_names = |(parameter, bounds): (usize, Bounds)| {
+            self.names_of(parameter).is_none_or(|names| {
+                let is_index = |bound: Option<f64>| {
+                    bound.is_some_and(|it| (0.0..names.len() as f64).contains(&it))
+                };
+                bounds.whole && is_index(bounds.min) && is_index(bounds.max)
+            })
+        };
+        require!(
+            self.choices.is_sorted_by(|a, b| a.parameter < b.parameter)
+                && names.clone().all(|name| Choices::is_name(name))
+                && (0..parameters as usize).zip(self.bounds_of_each()).all(has_names),
+            "black_box.choices",
+            "do not fit the parameters: `rumormill init --minimize` writes them"
         );
         require!(
             self.adaptive.as_ref().is_none_or(|Adaptive { start, noise, .. }| {
@@ -312,9 +400,10 @@ impl Manifest {
             "must be above 0"
         );
         let parameters = own.sigma.iter().map(|(count, _)| u64::from(*count)).sum();
+        check_ranges(&[("black_box.sigma", parameters, 1, BLACK_BOX_PARAMETERS_MAX as u64)])?;
         own.check_additions(parameters)?;
         if let Some(surrogate) = own.surrogate() {
-            let is_free = |bounds: &Bounds| bounds.min.is_none() || bounds.min != bounds.max;
+            let is_free = |bounds: &Bounds| !bounds.is_fixed();
             let free = own.bounds_of_each().take(parameters as usize).filter(is_free).count();
             let most = surrogate.parameters_max();
             require!(
@@ -327,7 +416,6 @@ impl Manifest {
             );
         }
         check_ranges(&[
-            ("black_box.sigma", parameters, 1, BLACK_BOX_PARAMETERS_MAX as u64),
             ("black_box.evaluations", own.evaluations, 0, 1 << 40),
             ("black_box.pairs", own.pairs.into(), 1, own.pairs_max.into()),
             ("black_box.pairs_max", own.pairs_max.into(), 1, self.subspace.slots_per_round.into()),

@@ -13,8 +13,8 @@ mod subspace;
 mod wire;
 
 pub use black_box::{
-    ADAPTIVE_MAX, Adaptive, BLACK_BOX_PARAMETERS_MAX, BlackBox, Bounds, EngineList, FIRST_RATE,
-    LOW_NOISE, NOISE_MAX, Surrogate,
+    ADAPTIVE_MAX, Adaptive, BLACK_BOX_PARAMETERS_MAX, BlackBox, Bounds, Choices, EngineList,
+    FIRST_RATE, LOW_NOISE, NOISE_MAX, Surrogate,
 };
 pub use check::ManifestError;
 pub(crate) use check::require;

@@ -18,6 +18,7 @@ mod bounds;
 mod domain;
 mod leanings;
 pub mod noise;
+mod scale;
 mod search;
 mod shape;
 

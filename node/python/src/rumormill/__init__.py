@@ -20,7 +20,7 @@ Other keywords are flags of the commands: `local_steps=10` is `--local-steps 10`
 
 import os
 import sys
-from collections.abc import Callable
+from collections.abc import Callable, Mapping, Sequence
 from contextlib import AbstractContextManager
 from typing import TYPE_CHECKING, Any
 
@@ -73,6 +73,10 @@ def minimize(
     args: Any = (),
     bounds: Any = None,
     integrality: Any = None,
+    log: Any = None,
+    grid: Any = None,
+    choices: Mapping[str, Sequence[Any]] | None = None,
+    maximize: bool = False,
     callback: Callable[..., Any] | None = None,
     share: bool = False,
     ticket: str | None = None,
@@ -84,8 +88,9 @@ def minimize(
 
     `x0` is an array, a dict of arrays or numbers, or a `torch.nn.Module`. It is not changed. `sigma` is the first width
     of probes: a number, one per parameter, or a dict like `x0`. A sigma of 0 fixes a parameter. `bounds`, `integrality`
-    and `callback` are as in scipy, and the first two can also be dicts. The run ends after `evaluations=` calls, or
-    after `seconds=`.
+    and `callback` are as in scipy, and the first two can also be dicts. `log` marks parameters with a log scale, and
+    `grid` has the distance between a parameter's values. `choices` lists what entries of a dict `x0` may be. With
+    `maximize`, the highest value is wanted. The run ends after `evaluations=` calls, or after `seconds=`.
 
     With `share`, it prints a ticket for friends, or passes it to `on_ticket`. With `stay`, it serves late ones until it
     is interrupted. With a `ticket`, it joins that run. Otherwise it takes the keywords of `local`, such as `nodes`.
@@ -94,10 +99,11 @@ def minimize(
     flags = {"no_stay": not stay, **flags} if command == "share" else flags
     if not callable(f):
         raise TypeError(f"f is a {type(f).__name__}; pass a function of the parameters")
-    if sigma is None and bounds is None and ticket is None:
+    if all(given is None for given in (sigma, bounds, log, choices, ticket)):
         raise TypeError("give sigma=, a change of the parameters that makes a clear difference to f")
-    form = Form(x0, integrality)
-    start, watcher = form.start(sigma, bounds), Callback(callback, form) if callback else None
+    flags = flags | {"maximize": maximize}
+    form = Form(x0, integrality, choices if ticket is not None else choices or {})
+    start, watcher = form.start(sigma, bounds, log, grid), Callback(callback, form) if callback else None
     return _minimize_function(Call(f, args), form, start, watcher, command, ticket, on_ticket, flags)
 
 

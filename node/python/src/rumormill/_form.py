@@ -1,8 +1,9 @@
 """The parameters of `minimize` in the user's form, and as the lists that the node takes."""
 
 import copy
+import json
 import sys
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from typing import Any
 
 import numpy as np
@@ -18,6 +19,23 @@ def numbers(values: Any, name: str) -> Any:
     if not array.size or not np.isfinite(array).all():
         raise ValueError(f"{name} must have numbers, and only finite ones")
     return array
+
+
+def word_of(choice: Any) -> str:
+    """A choice as one word. A text that could pass for something else is JSON."""
+    if isinstance(choice, str) and choice.isprintable() and choice.split() == [choice] and value_of(choice) == choice:
+        return choice
+    if not isinstance(choice, str | int | float | None):
+        raise TypeError(f"a choice is a {type(choice).__name__}; pass texts, numbers, True, False or None")
+    return json.dumps(choice).replace(" ", "\\u0020")
+
+
+def value_of(word: str) -> Any:
+    """A word of the node as a whole number, a float or a choice."""
+    try:
+        return json.loads(word)
+    except ValueError:
+        return word
 
 
 def ends(pairs: Any) -> list[Any]:
@@ -43,14 +61,20 @@ def single_within(bounds: Any, inwards: float) -> Any:
 class Form:
     """The form of the user's parameters: an array, a dict of arrays or numbers, or a module."""
 
-    def __init__(self, x0: Any, integrality: Any) -> None:
+    def __init__(self, x0: Any, integrality: Any, choices: Mapping[str, Sequence[Any]] | None) -> None:
+        """`choices` is None for a friend, who gets them from the run."""
         # A module can only exist if the user has imported PyTorch.
         self.torch = "torch" in sys.modules and isinstance(x0, sys.modules["torch"].nn.Module)
         self.x0 = copy.deepcopy(x0)
         named = dict(x0.named_parameters()) if self.torch else x0 if isinstance(x0, Mapping) else {"x": x0}
-        self.arrays = {
-            name: numbers(values, f"x0[{name!r}]" if named is x0 else "x0") for name, values in named.items()
-        }
+        self.choices = {name: [word_of(choice) for choice in given] for name, given in (choices or {}).items()}
+        if unknown := [name for name in self.choices if name not in named]:
+            raise ValueError(f"choices has {unknown[0]!r}, but x0 is no dict with that name")
+        self.arrays = {}
+        for name, values in named.items():
+            if named is x0 and (name in self.choices or isinstance(values, str | None)):
+                values = 0 if choices is None else self.index(name, values)
+            self.arrays[name] = numbers(values, f"x0[{name!r}]" if named is x0 else "x0")
         self.is_single = (
             self.each({name: str(getattr(values, "dtype", "")).endswith("float32") for name, values in named.items()})
             > 0
@@ -59,6 +83,18 @@ class Form:
             self.is_whole = self.each(False if integrality is None else integrality, missing=False) != 0
         except (KeyError, TypeError, ValueError) as error:
             raise ValueError(f"integrality must be True or False for each parameter, or a dict: {error}") from None
+
+    def index(self, name: str, choice: Any) -> int:
+        if name not in self.choices:
+            raise TypeError(f"x0[{name!r}] is {choice!r}; list what it may be, as in choices={{{name!r}: […]}}")
+        if word_of(choice) not in self.choices[name]:
+            raise ValueError(f"x0[{name!r}] is {choice!r}, which is none of its choices")
+        return self.choices[name].index(word_of(choice))
+
+    def places(self) -> dict[str, int]:
+        """The index of each array's first number."""
+        sizes = [array.size for array in self.arrays.values()]
+        return dict(zip(self.arrays, np.cumsum([0, *sizes]).tolist(), strict=False))
 
     def each(self, given: Any, missing: float | None = None) -> Any:
         """A number for each parameter, from one for all, one for each, or a dict. Names that it lacks get `missing`."""
@@ -99,7 +135,7 @@ class Form:
         except (TypeError, ValueError) as error:
             raise ValueError(f"bounds must be a pair (min, max), a pair per parameter, or a dict: {error}") from None
 
-    def start(self, sigma: Any, bounds: Any) -> dict[str, Any]:
+    def start(self, sigma: Any, bounds: Any, log: Any, grid: Any) -> dict[str, Any]:
         """The line with which the node begins."""
         values, (low, high) = self.each(self.arrays), self.bounds(bounds)
         # Rounding to 32 bits must not take a parameter outside its bounds.
@@ -108,25 +144,34 @@ class Form:
         inner_high = np.where(rounded, single_within(high, -np.inf), high)
         is_near = np.isclose(values, values.clip(low, high), rtol=2e-7, atol=0)
         values = np.where(self.is_single & is_near, values.clip(inner_low, inner_high), values)
-        start = {
+        start: dict[str, Any] = {
             "tensors": [[str(name), array.shape] for name, array in self.arrays.items()],
             "values": values.tolist(),
             "sigmas": self.sigmas(sigma),
         }
-        if bounds is not None or self.is_whole.any():
-            limits = [[end if np.isfinite(end) else None for end in side.tolist()] for side in (inner_low, inner_high)]
-            rows = zip(*limits, self.is_whole.tolist(), strict=True)
-            start["bounds"] = [{"min": lowest, "max": highest, "whole": whole} for lowest, highest, whole in rows]
+        try:
+            is_log = self.each(False if log is None else log, missing=False) != 0
+            steps = self.each(np.nan if grid is None else grid, missing=np.nan)
+        except (TypeError, ValueError) as error:
+            raise ValueError(f"log and grid must have one entry, one per parameter, or be dicts: {error}") from None
+        if bounds is not None or self.is_whole.any() or is_log.any() or grid is not None:
+            columns = [[it if np.isfinite(it) else None for it in side.tolist()] for side in (inner_low, inner_high, steps)]
+            rows = zip(*columns, self.is_whole.tolist(), is_log.tolist(), strict=True)
+            start["bounds"] = [dict(zip(["min", "max", "grid", "whole", "log"], row, strict=True)) for row in rows]
+        places = self.places().items()
+        start["choices"] = [{"parameter": at, "names": self.choices[name]} for name, at in places if name in self.choices]
         return start
 
-    def point(self, values: Any) -> Any:
-        """These numbers in the user's form. A module is always the same one."""
-        values, first, arrays = np.asarray(values, float), 0, {}
-        for name, like in self.arrays.items():
-            array = values[first : first + like.size].reshape(like.shape).astype(like.dtype)
-            if not like.shape and not self.torch:
-                array = int(array) if self.is_whole[first] else float(array)
-            arrays[name], first = array, first + like.size
+    def point(self, words: Sequence[str]) -> Any:
+        """The node's words for a point, in the user's form. A module is always the same one."""
+        arrays = {}
+        for (name, like), first in zip(self.arrays.items(), self.places().values(), strict=True):
+            if like.shape or self.torch:
+                arrays[name] = np.array(words[first : first + like.size], float).reshape(like.shape).astype(like.dtype)
+            else:
+                # The words tell the types, so a friend gets those of the run.
+                value = value_of(words[first])
+                arrays[name] = float(like.dtype.type(value)) if type(value) is float else value
         if not self.torch:
             return arrays if isinstance(self.x0, Mapping) else arrays["x"]
         for name, parameter in self.x0.named_parameters():

@@ -29,7 +29,7 @@ class Result:
     nfev: int
     """The calls of `f` on this machine."""
     dropped: int
-    """The pairs of calls that have given no number."""
+    """The calls, or the pairs of calls, that have given no number."""
     report: dict[str, Any] = field(repr=False)
     """What the command prints with `--json`."""
 
@@ -40,7 +40,7 @@ class Progress(dict[str, Any]):
     x: Any
     """The present point, in the form of `x0`."""
     fun: float
-    """The mean of this machine's last calls, which were near that point."""
+    """The value there. With noise, it is the mean of this machine's last calls, which were near that point."""
     nit: int
     """The number of rounds so far."""
 
@@ -92,7 +92,7 @@ class Callback:
     def __init__(self, function: Callable[..., Any], form: Form) -> None:
         self.function, self.form = function, form
         self.takes_result = [parameter.name for parameter in parameters_of(function) or ()] == ["intermediate_result"]
-        self.accepted: list[float] | None = None
+        self.accepted: list[str] | None = None
         self.error: Exception | None = None
 
     def accepts(self, line: dict[str, Any]) -> bool:
@@ -156,24 +156,26 @@ def minimize(
 ) -> Result:
     if isinstance(flags.get("evaluations"), float) and flags["evaluations"].is_integer():
         flags = flags | {"evaluations": int(flags["evaluations"])}
-    answer: dict[str, Any] = {"x": start["values"], "calls": 0, "dropped": 0}
+    answer: dict[str, Any] = {"calls": 0, "dropped": 0}
+    goal = "--maximize=-" if flags.get("maximize") else "--minimize=-"
+    flags = {name: value for name, value in flags.items() if name != "maximize"}
     with tempfile.TemporaryDirectory(prefix="rumormill-") as folder:
         write_function(path := os.path.join(folder, "function"), call, form)
         worker = [sys.executable, os.path.join(os.path.dirname(__file__), "_worker.py"), path]
         try:
             with (
-                Node(command, flags, ["--minimize=-", "--", *worker], ticket, on_ticket or print_ticket) as node,
+                Node(command, flags, [goal, "--", *worker], ticket, on_ticket or print_ticket) as node,
                 passing_interrupts(node),
             ):
                 converse(node, start, callback, answer)
                 node.process.wait()
         except Error as error:
-            error.x = form.point(answer["x"])
+            error.x = form.point(answer["x"]) if "x" in answer else form.x0
             raise
     if callback and callback.error:
         raise callback.error
     report = node.output.result() or {}
     value = answer.get("fun") or (report["loss"]["mean"] if command == "local" else report["loss"])
     fun = math.nan if value is None else float(value)
-    point = callback.accepted if callback and callback.accepted else answer["x"]
-    return Result(form.point(point), fun, answer["calls"], answer["dropped"], report)
+    point = callback.accepted if callback and callback.accepted else answer.get("x")
+    return Result(form.point(point) if point else form.x0, fun, answer["calls"], answer["dropped"], report)

@@ -26,7 +26,7 @@ def main() -> None:
             if torch:
                 torch.default_generator.manual_seed(seed)
             with torch.no_grad() if torch and form.torch else nullcontext():
-                value = f(form.point(np.array(values, float)), seed)
+                value = f(form.point(values), seed)
             if not hasattr(value, "__float__") or np.prod(getattr(value, "shape", ())) != 1:
                 raise TypeError(f"f must return one number, not {value!r:.60}")
             answer = repr(float(value.item() if hasattr(value, "item") else value))

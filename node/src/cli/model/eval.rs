@@ -97,6 +97,7 @@ pub(crate) fn run(args: &EvalArgs) -> Result<u8> {
     let judged_model = FinalModel {
         failure: None,
         members: None,
+        calls: None,
         past,
         state: &state,
         test: &evaluation,

@@ -7,13 +7,13 @@ use rumormill::search::Job;
 use tokio::task::JoinSet;
 
 #[derive(Default)]
-pub(crate) struct Calls(JoinSet<(Job, f64)>);
+pub(crate) struct Running(JoinSet<(Job, f64)>);
 
-impl Calls {
+impl Running {
     pub(crate) fn begin(&mut self, function: Arc<dyn Objective>, job: Job) {
         self.0.spawn_blocking(move || {
             if let Some((point, value)) = &job.best {
-                function.note_best(job.round, point, *value);
+                function.note_best(job.id.round, point, *value);
             }
             let value = function.values(std::slice::from_ref(&job.point), &[job.seed])[0];
             (job, value)

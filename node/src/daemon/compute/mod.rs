@@ -15,12 +15,16 @@ use rumormill::subspace::projected_gradient::Gradient;
 use tokio::sync::{mpsc, oneshot};
 use tokio::task::JoinSet;
 
+use crate::black_box::Calls;
 use crate::daemon::compute::trainer::{Keep, Measured, ModelReport, Trainer};
 use crate::daemon::error::DaemonError;
+use crate::daemon::peers::names::Names;
+use crate::daemon::report::members;
 use crate::prepare::task::TrainingTask;
 use crate::script::Session;
 use crate::script::message::Said;
 use rumormill::learner::script::ScriptEvent;
+pub mod backup;
 mod calls;
 pub(crate) mod evaluation;
 mod queue;
@@ -46,12 +50,13 @@ impl Compute {
             said,
             script,
             grams: Grams::default(),
-            calls: calls::Calls::default(),
+            calls: calls::Running::default(),
             gradient,
             shards,
             labels,
             on_model,
             baseline: None,
+            backup: None,
             report: None,
         }
     }
@@ -84,14 +89,10 @@ impl Compute {
     }
 
     /// Passes the model on as soon as the run is finished. The node may stay for days after that. Returns whether that is now.
-    pub(crate) fn report_if_finished(
-        &mut self,
-        protocol: &Protocol,
-        members: impl FnOnce() -> Option<String>,
-    ) -> bool {
+    pub(crate) fn report_if_finished(&mut self, protocol: &Protocol, names: &Names) -> bool {
         let is_now = self.report.is_none() && protocol.is_finished();
         if is_now {
-            self.report = Some(self.final_report(protocol, members()));
+            self.report = Some(self.final_report(protocol, names));
         }
         is_now
     }
@@ -100,16 +101,16 @@ impl Compute {
     pub(crate) fn take_report(
         &mut self,
         protocol: &Protocol,
-        members: Option<String>,
+        names: &Names,
     ) -> oneshot::Receiver<ModelReport> {
-        self.report.take().unwrap_or_else(|| self.final_report(protocol, members))
+        self.report.take().unwrap_or_else(|| self.final_report(protocol, names))
     }
 
     /// Asks for the report on the best certified model. The node must not train after this.
     fn final_report(
         &mut self,
         protocol: &Protocol,
-        members: Option<String>,
+        names: &Names,
     ) -> oneshot::Receiver<ModelReport> {
         let manifest = protocol.manifest();
         let best = protocol.state().stopping(manifest).earlier_best(manifest);
@@ -125,6 +126,8 @@ impl Compute {
         }
         let keep = self.on_model.take().map(|on_model| -> Keep {
             let past = Some(protocol.past());
+            let members = members::exported(&members::contributions(protocol, names));
+            let calls = Calls::of(protocol, |id| names.label(id));
             let baseline = self.baseline.filter(|_| is_finished);
             let objective = self.trainer.objective().filter(|_| round > 0);
             Box::new(move |state, test| {
@@ -135,7 +138,16 @@ impl Compute {
                 let (test, state) =
                     better.as_ref().map_or((test, state), |(test, state)| (test, state));
                 let failure = baseline.and_then(|baseline| baseline.failure(test));
-                on_model(FinalModel { state, test, round, is_finished, failure, members, past });
+                on_model(FinalModel {
+                    state,
+                    test,
+                    round,
+                    is_finished,
+                    failure,
+                    members,
+                    calls,
+                    past,
+                });
             })
         });
         self.trainer.report(keep)
@@ -156,6 +168,8 @@ pub struct FinalModel<'a> {
     pub failure: Option<Failure>,
     /// What each member has given, as JSON, if that is known.
     pub members: Option<String>,
+    /// The calls that have led to it, if the run has a search.
+    pub calls: Option<Calls>,
     /// The training that it has had, if that is known.
     pub past: Option<Past>,
 }
@@ -170,13 +184,14 @@ pub(crate) struct Compute {
     pub(crate) said: ScriptLines,
     pub(crate) script: Option<Arc<Session>>,
     pub(crate) grams: Grams,
-    pub(crate) calls: calls::Calls,
+    pub(crate) calls: calls::Running,
     /// How this node measures.
     pub(crate) gradient: Gradient,
     pub(crate) shards: Shards,
     pub(crate) labels: Arc<Vec<u16>>,
     on_model: Option<OnModel>,
     pub(crate) baseline: Option<Baseline>,
+    pub(crate) backup: Option<backup::Backup>,
     /// The report on the final model, once it was asked for.
     report: Option<oneshot::Receiver<ModelReport>>,
 }

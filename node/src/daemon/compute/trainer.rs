@@ -13,7 +13,7 @@ use rumormill::learner::script::{ScriptEvent, ScriptLearner};
 use rumormill::learner::{Change, Learner, Replica, Task};
 use rumormill::model::objective::{Evaluation, Objective, Split};
 use rumormill::model::params::State;
-use rumormill::run::manifest::Manifest;
+use rumormill::run::manifest::{BlackBox, Manifest};
 use rumormill::sparse::job::{Job, LoopReport, Trained};
 use rumormill::sparse::member::Member;
 use rumormill::spsa::monna::job::JudgingJob;
@@ -23,6 +23,7 @@ use rumormill::subspace::learning_rate::Distance;
 use tokio::sync::{mpsc, oneshot};
 use tracing::{info, warn};
 
+use crate::black_box::first_parameters;
 use crate::daemon::compute::evaluation::FinalEvaluation;
 use crate::daemon::compute::queue::{Inbox, Queue, queue};
 use crate::daemon::compute::script::{Link, TimedLearner};
@@ -35,6 +36,9 @@ const RESULTS_MAX: usize = 4;
 
 /// Maximum number of changes per call. While a node catches up, many lists of changes wait. Together they cost less.
 const CHANGES_MAX: usize = 64;
+
+/// The page shows this number of a black box's parameters.
+const SHOWN_MAX: usize = 100;
 
 /// The result of a measurement.
 #[derive(Clone, Debug)]
@@ -71,6 +75,8 @@ pub struct Quality {
     pub test: Evaluation,
     /// How long the measurement took, without waiting for other nodes of the process.
     pub took: Duration,
+    /// The names and the values of a black box's first parameters.
+    pub parameters: Vec<(String, String)>,
 }
 
 /// How a node works for the run. Injected faults replace it.
@@ -312,6 +318,7 @@ struct TrainerThread {
     /// With overlap: how long the learner's steps have taken since its last cut.
     stepping: Option<Duration>,
     has_measured_quality: bool,
+    black_box: Option<BlackBox>,
 }
 
 /// The user is told once that steps are too long, and not by every node of the process.
@@ -340,6 +347,7 @@ impl TrainerThread {
         };
         TrainerThread {
             has_measured_quality: false,
+            black_box: manifest.black_box.clone(),
             learner,
             measurement: None,
             finds_learning_rate: manifest.subspace.step_auto,
@@ -505,11 +513,19 @@ impl TrainerThread {
                 let started = Instant::now();
                 let (train_loss, test) = (learner.train_loss(), learner.quality(Split::Sample));
                 let took = started.elapsed().saturating_sub(learner.waited());
-                Quality { train_loss, test, took: if fills_cache { Duration::ZERO } else { took } }
+                let took = if fills_cache { Duration::ZERO } else { took };
+                let shown = |settings| first_parameters(learner.state(), settings, SHOWN_MAX);
+                let parameters = self.black_box.as_ref().map(shown).unwrap_or_default();
+                Quality { train_loss, test, took, parameters }
             }
             AnyLearner::Script(script) => {
                 let test = script.learner.evaluation();
-                Quality { train_loss: test.loss, test, took: Duration::ZERO }
+                Quality {
+                    train_loss: test.loss,
+                    test,
+                    took: Duration::ZERO,
+                    parameters: Vec::new(),
+                }
             }
         }
     }

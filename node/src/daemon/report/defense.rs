@@ -20,6 +20,9 @@ pub struct Defense {
     /// Whether each member's influence is bounded even so, as with a black box.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_bounded: bool,
+    /// Whether it is a search without audits.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub believes_all: bool,
     /// Whether a liar is left out only once it harms the others, as when sites have other classes.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub needs_harm: bool,
@@ -39,7 +42,8 @@ impl Defense {
             votes: manifest.faulty_of(voters.min(manifest.voters_max())),
             updates,
             by,
-            is_bounded: manifest.is_black_box(),
+            is_bounded: manifest.is_black_box() && manifest.surrogate().is_none(),
+            believes_all: manifest.surrogate().is_some() && manifest.subspace.audit_permille == 0,
             needs_harm: manifest.sparse.as_ref().is_some_and(|it| it.fit.has_other_classes()),
             misses_gentle_push: misses_gentle_push(manifest, working),
         }
@@ -67,6 +71,7 @@ impl fmt::Display for Defense {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let (by, votes, updates) = (self.by.join(" and "), self.votes, self.updates);
         match updates {
+            _ if self.believes_all => f.write_str("has no audits, so no member may lie"),
             _ if by.is_empty() && self.is_bounded => {
                 f.write_str("bounds each member's influence, but cannot tell a liar from noise")
             }

@@ -87,6 +87,8 @@ impl Reports {
                 ));
             }
             Event::OtherFunction { member, sent, found } => {
+                let settings = protocol.manifest().black_box.as_ref();
+                let [sent, found] = [*sent, *found].map(|value| settings.map_or(value, |it| it.shown(value)));
                 self.tell_once(&format!(
                     "{} is excluded, and its calls are forgotten: its function differs from that of the run. For the same parameters, it \
                      gave {sent:?} instead of {found:?}. Compare your versions and data",

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use rumormill::data::Dataset;
+use rumormill::model::objective::Evaluation;
 use rumormill::protocol::Protocol;
 use tokio::sync::oneshot;
 use tracing::warn;
@@ -49,6 +50,8 @@ pub(crate) struct History {
     pub(crate) points: Vec<Point>,
     /// The classes at the last measurement.
     pub(crate) classes: Option<ClassReport>,
+    /// The first parameters of a black box then.
+    pub(crate) parameters: Vec<(String, String)>,
     dataset: Arc<Dataset>,
     files: HistoryFiles,
     asked: Option<oneshot::Receiver<Quality>>,
@@ -68,6 +71,7 @@ impl History {
         History {
             points: Vec::new(),
             classes: None,
+            parameters: Vec::new(),
             dataset,
             files,
             asked: None,
@@ -145,8 +149,16 @@ impl History {
         protocol: &Protocol,
         disk: &mut Disk<DiskResult>,
         age: Duration,
-        quality: Quality,
+        mut quality: Quality,
     ) {
+        self.parameters = std::mem::take(&mut quality.parameters);
+        let settings = protocol.manifest().black_box.as_ref();
+        if let Some(best) =
+            protocol.state().best_value().zip(settings).map(|(best, it)| it.shown(best))
+        {
+            quality.train_loss = best;
+            quality.test = Evaluation { loss: best, accuracy: -best, ..quality.test };
+        }
         if quality.test.accuracy.is_nan() {
             return;
         }

@@ -72,10 +72,9 @@ impl Measure {
                 ("training loss", |point| point.train_loss),
                 ("MB sent", |point| point.bytes_sent as f64 / 1e6),
             ],
-            Measure::Value => [
-                ("mean value of the last calls", |point| point.loss),
-                ("calls", |point| point.calls.unwrap_or(0) as f64),
-            ],
+            Measure::Value => {
+                [("value", |point| point.loss), ("calls", |point| point.calls.unwrap_or(0) as f64)]
+            }
             _ => [
                 ("loss on held-out rows", |point| point.loss),
                 (self.name(), |point| point.accuracy),

@@ -185,6 +185,7 @@ mod tests {
             },
             weight: None,
             trust: None,
+            audits: None,
             is_here: false,
             state: MemberState::Excluded,
             why: Some("from round 40 on, by audits".into()),

@@ -43,6 +43,12 @@ pub struct RunView {
     pub per_class: Option<ClassReport>,
     /// For numbers to predict: the root mean square error on held-out rows, in their unit.
     pub rmse: Option<f64>,
+    /// The names and the values of a black box's first parameters.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub parameters: Vec<(String, String)>,
+    /// Whether the run has a search, so that its values are the best ones so far.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_search: bool,
     /// Bytes of frames sent. In `local`, by all nodes.
     pub bytes_sent: u64,
     /// The members, in the order in which they joined.
@@ -73,6 +79,9 @@ pub struct MemberView {
     /// Its mean trust, from −1 to 1, if the aggregation rule compares members.
     #[serde(default)]
     pub trust: Option<f64>,
+    /// In a search: the numbers of its values that audits have found true, and false.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub audits: Option<[u64; 2]>,
     /// Whether it is the node that tells this.
     pub is_here: bool,
     /// What it does.

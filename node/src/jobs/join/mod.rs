@@ -144,7 +144,7 @@ impl Command for Join {
             stages.enter(Stage::Training);
             return Ok(Preparation::Node);
         }
-        if inputs.minimize.is_some() || words.is_empty() {
+        if inputs.table().is_some() || words.is_empty() {
             return Ok(Preparation::Node);
         }
         stages.enter(Stage::Starting);

@@ -281,7 +281,7 @@ pub(super) fn any_topology(args: &LocalArgs) -> Result<Topology> {
             let nodes = args
                 .nodes
                 .or(Some(args.own_inputs().len()).filter(|files| *files > 0))
-                .or((args.run.inputs.minimize.is_some() && args.faulty.is_empty()).then_some(1))
+                .or((args.run.inputs.table().is_some() && args.faulty.is_empty()).then_some(1))
                 .unwrap_or(if is_lean(args) || !args.run.inputs.training_script(None).is_empty() {
                     2
                 } else {
@@ -356,7 +356,7 @@ fn asked(args: &LocalArgs) -> LocalGradient {
         .gradient
         .filter(|given| !is_spsa || *given != LocalGradient::All(GradientChoice::Auto));
     given.unwrap_or(match args.algorithm {
-        _ if is_spsa || args.run.inputs.minimize.is_some() => {
+        _ if is_spsa || args.run.inputs.table().is_some() => {
             LocalGradient::All(GradientChoice::Probe)
         }
         AlgorithmName::Justonebyte => LocalGradient::All(GradientChoice::Probe),

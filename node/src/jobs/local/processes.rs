@@ -149,7 +149,7 @@ fn spawn(plan: &LocalPlan, folder: &std::path::Path, remote: &Remote) -> Result<
             command.args(["--edge-share", &format!("{}={share}", identities[neighbor].node_id())]);
         }
         let inputs = &args.run.inputs;
-        if inputs.minimize.is_some() {
+        if inputs.table().is_some() {
             command.args(inputs.call_timeout.map(|seconds| format!("--call-timeout={seconds}")));
             command.args(["--workers", &config.workers.to_string(), "--"]).args(&inputs.script);
         }

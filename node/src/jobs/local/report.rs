@@ -125,6 +125,9 @@ pub(crate) struct Summary {
     /// The training method.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub method: Option<rumormill::run::manifest::MethodKind>,
+    /// Whether its bytes are the calls of a search.
+    #[serde(skip)]
+    pub is_search: bool,
     /// Shared directions per round.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub slots_per_round: Option<u32>,
@@ -460,6 +463,8 @@ impl Summary {
             "gradients"
         } else if self.pace.is_some() {
             "bytes of records"
+        } else if self.is_search {
+            "calls"
         } else {
             "projected gradients, a byte each,"
         };
@@ -491,7 +496,12 @@ impl Summary {
             };
             let quality = self.measure.text(self.accuracy.mean);
             let rows = self.measure.rows();
-            text += &format!("{rows}{quality}; {change}; last learning rate {step:.2e}\n");
+            let rate = if self.is_search {
+                String::new()
+            } else {
+                format!("; last learning rate {step:.2e}")
+            };
+            text += &format!("{rows}{quality}; {change}{rate}\n");
         }
         if self.rollbacks > 0 {
             text += &format!("rollbacks after the loss became far worse: {}\n", self.rollbacks);

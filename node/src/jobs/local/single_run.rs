@@ -17,6 +17,7 @@ use super::results::{Ended, Results, write_files};
 use super::tasks::tasks;
 use super::verdict::Verdict;
 use super::{own_rows, processes};
+use crate::console::refuse_if;
 use crate::daemon::report::measure::Measure;
 use crate::driver::Remote;
 use crate::storage::identity::Identity;
@@ -35,6 +36,10 @@ pub(super) fn new_plan(args: &LocalArgs, topology: &Topology) -> Result<LocalPla
 pub(super) fn run_plan(mut plan: LocalPlan, remote: &Remote) -> Result<u8> {
     let prepared = &mut plan.prepared;
     if plan.args.baseline {
+        refuse_if(
+            plan.args.run.inputs.maximize.is_some(),
+            "--baseline compares values that should be low; use --minimize with the negative",
+        )?;
         prepared.manifest.time_limit_ms = prepared.manifest.time_limit_ms.div_ceil(2);
     }
     // If a time limit has no room for all held-out rows, some suffice for the base model.
@@ -82,6 +87,7 @@ pub(super) fn run_plan(mut plan: LocalPlan, remote: &Remote) -> Result<u8> {
     summary.measure = Measure::new(&prepared.manifest.model);
     let has_slots = prepared.manifest.sparse.is_none() && !prepared.manifest.is_black_box();
     summary.slots_per_round = has_slots.then_some(prepared.manifest.subspace.slots_per_round);
+    summary.is_search = prepared.manifest.surrogate().is_some();
     summary.method = Some(prepared.manifest.method);
     summary.rmse = prepared.dataset.target.map(|(scale, _)| summary.loss.mean.sqrt() / scale);
     summary.baseline_accuracy = baseline_accuracy;

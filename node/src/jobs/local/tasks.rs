@@ -17,6 +17,7 @@ use crate::config::amount::Bytes;
 use crate::console::span;
 use crate::cost::limits::Limits;
 use crate::daemon::Daemon;
+use crate::daemon::compute::backup::OnBackup;
 use crate::daemon::compute::{FinalModel, OnModel};
 use crate::daemon::peers::Peering;
 use crate::daemon::report::api::Handle;
@@ -138,12 +139,24 @@ pub(super) async fn tasks(
             let _ = written.send(results.keeper.write(results.folder.as_ref(), &model));
         })
     });
+    // A black box may have run for a night, and its model is small.
+    let backed_up = results.filter(|_| plan.prepared.manifest.is_black_box()).cloned();
+    let mut on_backup = backed_up.map(|results| -> OnBackup {
+        Arc::new(move |state, round| {
+            if let Some(folder) = &results.folder
+                && let Err(error) = results.keeper.back_up(folder, state, round)
+            {
+                tracing::warn!("the parameters so far were not kept: {error:#}");
+            }
+        })
+    });
     let sessions =
         Vec::from_iter(members.iter().filter_map(|member| member.task.script().cloned()));
     let complete = |reporting: &mut Reporting| {
         reporting.wait = Some(remote.wait.clone());
         if let Some(history) = &mut reporting.history {
             reporting.on_model = on_model.take();
+            reporting.on_backup = on_backup.take();
             *history = HistoryFiles {
                 metrics: results.and_then(|results| Some(results.path()?.join("metrics.jsonl"))),
                 tensorboard: args.show.curves(&curves),
@@ -255,7 +268,7 @@ async fn watch(handles: Vec<Handle>, has_scripts: bool) {
         // After the last round, nobody knows how long the votes take.
         let left = view.seconds_left.filter(|left| *left > 0.0);
         let left = left.map(|left| format!(", {} left", span(left))).unwrap_or_default();
-        let rate = if has_scripts {
+        let rate = if has_scripts || view.is_search {
             format!("{} sent", Bytes(view.bytes_sent as f64))
         } else {
             format!("{rate:.0} records/s")

@@ -14,7 +14,7 @@ use crate::protocol::run_state::state::RunState;
 use crate::run::manifest::{FIRST_RATE, Manifest};
 use crate::run::stopping::Report;
 use crate::search::record::{self, Record};
-use crate::search::{Problem, Search};
+use crate::search::{News, Problem, Reported, Search};
 
 /// A node with up to this number of neighbors gets votes directly from their authors.
 const DIRECT_NEIGHBORS_MAX: usize = 16;
@@ -59,20 +59,21 @@ pub(super) fn record_of(ledger: &Ledger, member: Origin) -> Option<Record> {
 }
 
 /// What follows from a decided height with these `settings` and this `ledger`, after the search
-/// `before` it.
+/// `before` it. Its calls come with that.
 pub(super) fn conclude(
     manifest: &Manifest,
     problem: &Problem,
     state: &RunState,
     (settings, ledger): (&HeightSettings, &Ledger),
     before: &Search,
-) -> Conclusion {
+) -> (Conclusion, Vec<Reported>) {
     let height = settings.height;
     let origins = (0..settings.roster_len as u16).map(Origin);
     let counted = origins.filter(|origin| !state.is_excluded(*origin, height));
     let records: Vec<_> = counted.filter_map(|it| Some((it, record_of(ledger, it)?))).collect();
     let mut search = before.clone();
-    let convictions = search.advance(problem, height, settings.roster_len, &records);
+    let News { calls, convictions } =
+        search.advance(problem, height, settings.roster_len, &records);
 
     let time = |(_, record): &(Origin, Record)| Report {
         loss: f32::NAN,
@@ -116,7 +117,7 @@ pub(super) fn conclude(
     };
     let mut decision = outcome.decision(manifest, Update::Point);
     decision.sequel.convicted = convictions.iter().map(|conviction| conviction.member).collect();
-    Conclusion { outcome, update, decision: Arc::new(decision), exclusions }
+    (Conclusion { outcome, update, decision: Arc::new(decision), exclusions }, calls)
 }
 
 /// About how many heights the calls and the time still suffice for, after so many `heights`.

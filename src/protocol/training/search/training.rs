@@ -1,6 +1,6 @@
 //! This node's part in a search.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;
 
 use super::closing::{Closing, Own};
@@ -20,13 +20,16 @@ use crate::protocol::neighbors::Tempo;
 use crate::protocol::output::{Entry, Event, Output, Stats};
 use crate::protocol::run::Run;
 use crate::search::record::{Record, Status};
-use crate::search::{Job, Problem, Search};
+use crate::search::{Conviction, Problem, Reported, Search};
 use crate::spsa::update::PageChange;
 
 /// A member waits for the others' calls for this part of the time of its own, and at least this
 /// number of seconds.
 const PATIENCE_PART: f64 = 0.5;
 const PATIENCE_MIN_S: f64 = 0.05;
+
+/// A node remembers its last calls up to this number of coordinates, which take 128 MiB.
+const REMEMBERED_NUMBERS: usize = 1 << 23;
 
 pub(in crate::protocol) struct SearchTraining {
     problem: Problem,
@@ -46,6 +49,8 @@ pub(in crate::protocol) struct SearchTraining {
     /// How long the run has lasted, and when that was counted.
     elapsed_s: f64,
     counted_at: Option<Time>,
+    /// The certified calls that this node has seen.
+    calls: VecDeque<Reported>,
     stalled: Option<String>,
     stats: Stats,
 }
@@ -65,6 +70,7 @@ impl SearchTraining {
             awaited_fits: None,
             elapsed_s: 0.0,
             counted_at: None,
+            calls: VecDeque::new(),
             stalled: None,
             stats: Stats::default(),
         }
@@ -228,11 +234,15 @@ impl SearchTraining {
         }
         let decided = deciding.settings(height).map(Arc::as_ref).zip(deciding.ledger(height));
         let decided = decided.expect("a decided height is open");
-        let concluded =
+        let (concluded, calls) =
             conclude(&run.rules.manifest, &self.problem, deciding.state(), decided, &self.search);
         let coordinates = concluded.outcome.search().expect("it is a search").coordinates.clone();
         out.push(Output::Record(Entry::Point { height, coordinates }));
         self.concluded = Some(concluded);
+        self.calls.extend(calls);
+        // A call's other fields take as much as sixteen coordinates.
+        let numbers = self.calls.back().map_or(0, |call| call.point().len()) + 16;
+        self.calls.drain(..self.calls.len().saturating_sub(REMEMBERED_NUMBERS / numbers));
     }
 
     /// Goes on from the certified state.
@@ -269,7 +279,7 @@ impl SearchTraining {
             state.last().and_then(|last| last.search()).iter().flat_map(|it| &it.convictions)
         {
             let Some(&member) = state.roster().id(conviction.member) else { continue };
-            let (sent, found) = (conviction.sent, conviction.found);
+            let Conviction { sent, found, .. } = *conviction;
             out.push(Output::Event(Event::OtherFunction { member, sent, found }));
         }
     }
@@ -343,8 +353,8 @@ impl Method for SearchTraining {
         }
         let rounds = deciding.state().rounds(&run.rules.manifest);
         if let Some(moment) = self.moment(node, &self.problem, &self.search) {
-            while let Some(job) = self.worker.begin(moment, now) {
-                out.push(Output::Call(Job { round: self.certified, rounds, ..job }));
+            while let Some(job) = self.worker.begin(moment, self.certified, rounds, now) {
+                out.push(Output::Call(job));
             }
         }
         if self.stall_due(run).is_some_and(|due| due <= now) {
@@ -433,6 +443,10 @@ impl Method for SearchTraining {
             (all > 0.0).then(|| member.true_values as f64 / all)
         };
         (0..node.deciding.state().roster().len()).map(score).collect()
+    }
+
+    fn calls(&self) -> Vec<Reported> {
+        self.calls.iter().cloned().collect()
     }
 
     fn view(&self) -> View<'_> {

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use crate::base::id::Origin;
 use crate::base::time::Time;
 use crate::search::record::{CALLS_MAX, Place, Record};
-use crate::search::{Candidate, Coded, Job, Plan, Problem, Search};
+use crate::search::{Candidate, Coded, Job, JobId, Plan, Problem, Search};
 
 /// A call is cheap if it takes less than this number of seconds. A node then waits for each decision,
 /// since that takes about as long, and calls from an older plan teach less.
@@ -50,8 +50,8 @@ pub(super) struct Worker {
     /// The number of calls that run at once.
     workers: usize,
     /// The calls under way by their ids, each with its beginning.
-    running: BTreeMap<u64, (Task, Time)>,
-    next_id: u64,
+    running: BTreeMap<JobId, (Task, Time)>,
+    begun: u64,
     /// From the oldest on.
     finished: VecDeque<Finished>,
     /// The plan of its last new call, and the number of its calls in that.
@@ -66,7 +66,7 @@ impl Worker {
         Worker {
             workers: workers.max(1),
             running: BTreeMap::new(),
-            next_id: 0,
+            begun: 0,
             finished: VecDeque::new(),
             row: (0, 0),
             repeated: BTreeSet::new(),
@@ -120,8 +120,14 @@ impl Worker {
         self.next_task(moment).is_some()
     }
 
-    /// Begins the next call, if there is one. The job lacks its rounds.
-    pub(super) fn begin(&mut self, moment: Moment<'_>, now: Time) -> Option<Job> {
+    /// Begins the next call, if there is one. The run is in this `round`, of about so many `rounds`.
+    pub(super) fn begin(
+        &mut self,
+        moment: Moment<'_>,
+        round: u64,
+        rounds: u64,
+        now: Time,
+    ) -> Option<Job> {
         let Moment { problem: Problem { space, .. }, search, me, .. } = moment;
         let plan = search.plan();
         let (point, seed, task) = if let Some(serial) = self.next_task(moment)? {
@@ -135,21 +141,21 @@ impl Worker {
             let (point, seed) = (space.parameters(&candidate.point), candidate.seed);
             (point, seed, Task::New { plan: Arc::clone(plan), index, candidate })
         };
-        self.next_id += 1;
-        self.running.insert(self.next_id, (task, now));
+        let id = JobId { round, number: self.begun };
+        self.begun += 1;
+        self.running.insert(id, (task, now));
         Some(Job {
-            id: self.next_id,
+            id,
             point,
             seed,
-            round: 0,
-            rounds: 0,
+            rounds,
             best: search.best().map(|best| (space.parameters(best.point()), best.value)),
             usual: plan.usual_value(),
         })
     }
 
     /// Takes the `value` of a call. Returns whether that was a repetition, or `None` if it is unknown.
-    pub(super) fn finish(&mut self, id: u64, value: f64, now: Time) -> Option<bool> {
+    pub(super) fn finish(&mut self, id: JobId, value: f64, now: Time) -> Option<bool> {
         let (task, began) = self.running.remove(&id)?;
         self.times.push_front(now.since(began));
         self.times.truncate(TIMES);

@@ -71,7 +71,20 @@ impl Inspector<'_> {
                 .as_ref()
                 .zip(roster.id(*origin))
                 .map(|(graph, id)| graph.place_of(id));
-            MemberView { own: line.own.clone(), weight, trust, is_here, state, why, fault, place }
+            let member =
+                self.protocol.state().search().and_then(|it| it.members().get(origin.index()));
+            let audits = member.map(|member| [member.true_values, member.false_values]);
+            MemberView {
+                own: line.own.clone(),
+                weight,
+                trust,
+                audits,
+                is_here,
+                state,
+                why,
+                fault,
+                place,
+            }
         });
 
         let neighbors = self.peers.links.keys().filter_map(|node| roster.origin(node));
@@ -112,6 +125,13 @@ impl Inspector<'_> {
             agreed_loss: agreed_loss.map(f64::from),
             per_class: self.reports.history.as_ref().and_then(|history| history.classes.clone()),
             rmse: self.reports.history.as_ref().and_then(History::rmse),
+            parameters: self
+                .reports
+                .history
+                .as_ref()
+                .map(|it| it.parameters.clone())
+                .unwrap_or_default(),
+            is_search: manifest.surrogate().is_some(),
             bytes_sent: counts.bytes_sent,
             links,
             members: members.collect(),
