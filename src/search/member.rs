@@ -38,6 +38,8 @@ pub struct Member {
     pub status: Status,
     /// The number of heights since that record.
     pub absent: u32,
+    /// The number of the oldest plan from which it may still send calls.
+    pub(super) oldest_plan: u64,
     doubt: f32,
     /// The serial number of its last call that was audited, or zero.
     pub(super) audited: u64,

@@ -52,6 +52,8 @@ pub struct Record {
     pub status: Status,
     /// Whether it has calls that are not in this record yet.
     pub is_busy: bool,
+    /// The low bits of the oldest plan from which it may still send calls.
+    pub oldest_plan: u8,
     /// If it wants the height to end: how long it can wait for the others' calls, in milliseconds.
     pub patience_ms: Option<u32>,
     /// How long the run has lasted, if it has a time limit.
@@ -117,7 +119,7 @@ mod tests {
     fn a_further_call_takes_one_byte() {
         let call = |index| (Place { plan: 3, index }, Coded { byte: 50, exact: None });
         let len = |count| record(&(0..count).map(call).collect::<Vec<_>>()).to_bytes().len();
-        assert_eq!([0, 1, 2, 100].map(len), [7, 11, 12, 110]);
+        assert_eq!([0, 1, 2, 100].map(len), [8, 12, 13, 111]);
     }
 
     #[test]

@@ -234,7 +234,9 @@ impl Search {
         record: &Record,
         taken: &mut Vec<Reported>,
     ) {
+        let oldest_plan = self.plan_of(record.oldest_plan).map_or(0, |plan| plan.number);
         let member = &mut self.members[origin.index()];
+        member.oldest_plan = oldest_plan;
         member.status = record.status;
         member.absent = 0;
         for &(serial, value) in &record.repeats {
@@ -332,6 +334,11 @@ impl Search {
             plan.expectation = None;
         }
         self.plans.push_front(Arc::new(plan));
+        // Plans are most of a checkpoint, so those that no member needs are dropped.
+        let recent =
+            self.members.iter().filter(|it| it.absent < COUNTED_HEIGHTS && !it.is_convicted);
+        let oldest = recent.map(|member| member.oldest_plan).fold(number, u64::min);
+        self.plans.retain(|plan| plan.number >= oldest);
         self.plans.truncate(PLANS);
     }
 
@@ -361,3 +368,6 @@ impl Search {
             && self.audits.is_plausible(is_possible, members)
     }
 }
+
+#[cfg(test)]
+mod tests;

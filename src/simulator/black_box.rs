@@ -11,7 +11,7 @@ use rumormill::fault::value::Lie;
 use rumormill::model::objective::{Evaluation, Objective, Scratch, Split};
 use rumormill::model::params::{End, State, TensorSpec};
 use rumormill::protocol::{Config, EdgeRate};
-use rumormill::run::manifest::{Adaptive, BlackBox, Manifest};
+use rumormill::run::manifest::{Adaptive, BlackBox, Manifest, Surrogate};
 use rumormill::subspace::black_box::noise::{self, NOISE_MAX};
 use rumormill::subspace::black_box::{Domain, slope};
 
@@ -181,6 +181,9 @@ pub struct Trial {
     /// Keep the width of probes at sigma, as runs with a fixed learning rate do.
     #[arg(long)]
     pub fixed_width: bool,
+    /// Call a function without noise in pairs, too.
+    #[arg(long)]
+    pub pairs: bool,
 }
 
 /// How a trial has gone.
@@ -210,6 +213,7 @@ impl Trial {
             selection: Rule::Mean,
             slower: 1,
             fixed_width: false,
+            pairs: false,
         }
     }
 
@@ -224,11 +228,10 @@ impl Trial {
         let luck = KeyedRng::from_seed("luck", seed, 0).into();
         let mut function = Function { task: self.task, domain: Domain::new(&settings), luck };
         if !self.fixed_width {
-            let adaptive = Adaptive {
-                start: start.clone(),
-                noise: function.noise(&start, seed),
-                surrogate: None,
-            };
+            let noise = function.noise(&start, seed);
+            let searches = noise == 0.0 && !self.pairs && self.selection == Rule::Mean;
+            let surrogate = if searches { Surrogate::choose(parameters, 0.1) } else { None };
+            let adaptive = Adaptive { start: start.clone(), noise, surrogate };
             settings = settings.adapting(adaptive, self.evaluations, members);
             function.domain = Domain::new(&settings);
         }
@@ -304,10 +307,15 @@ impl Trial {
 mod tests {
     use super::*;
 
+    /// `tests/learning/search.rs` has the runs with a search.
+    fn in_pairs(task: Task, members: u16, evaluations: u64) -> Trial {
+        Trial { pairs: true, ..Trial::new(task, members, evaluations) }
+    }
+
     #[test]
     fn a_far_optimum_is_reached_within_the_evaluations() {
         for members in [1, 2] {
-            let Outcome { reward, calls, .. } = Trial::new(Task::Slope, members, 4000).run(1);
+            let Outcome { reward, calls, .. } = in_pairs(Task::Slope, members, 4000).run(1);
             // It starts at -2,500,000.
             assert!(reward > -3000.0 && (3800..=4100).contains(&calls), "{reward} {calls}");
         }
@@ -316,7 +324,7 @@ mod tests {
     #[test]
     fn probes_that_adapt_close_in_on_the_floor_of_a_valley_and_fixed_ones_do_not() {
         for members in [1, 4] {
-            let trial = Trial::new(Task::Valley, members, 5000);
+            let trial = in_pairs(Task::Valley, members, 5000);
             let adaptive = trial.run(1).reward;
             let fixed = Trial { fixed_width: true, ..trial }.run(1).reward;
             assert!(adaptive > -1e-9 && fixed < -1e-3, "{adaptive} {fixed}");
@@ -326,7 +334,7 @@ mod tests {
     #[test]
     #[ignore = "longer: takes a few seconds"]
     fn audits_of_narrow_probes_exclude_a_liar_and_no_honest_member() {
-        let honest = Trial { audits: 50, slower: 2, ..Trial::new(Task::Valley, 4, 10_000) };
+        let honest = Trial { audits: 50, slower: 2, ..in_pairs(Task::Valley, 4, 10_000) };
         let attacked = Trial { lie: Some(FaultKind::LargestOpposing), slower: 1, ..honest.clone() };
         for seed in crate::seeds(4) {
             for (trial, liars) in [(&honest, 0), (&attacked, 1)] {
@@ -376,7 +384,7 @@ mod tests {
     #[ignore = "longer: takes a few seconds"]
     fn audits_exclude_a_liar_and_no_honest_member_among_draws() {
         let lie = Some(FaultKind::LargestOpposing);
-        let trial = Trial { lie, audits: 50, ..Trial::new(Task::Slope, 4, 12_000) };
+        let trial = Trial { lie, audits: 50, ..in_pairs(Task::Slope, 4, 12_000) };
         for seed in crate::seeds(8) {
             let defended = trial.run(seed);
             let open = Trial { audits: 0, ..trial.clone() }.run(seed);

@@ -1,13 +1,15 @@
-"""Minimizes COCO's functions with rumormill or pycma, and prints a line of `bbob.csv` for each instance.
+"""Minimizes COCO's functions with rumormill or a rival, and prints a line of `bbob.csv` for each instance.
 
-python bbob.py rumormill|cma bbob|noisy PARAMETERS CALLS INSTANCES [NAME=NUMBER ...]
+python bbob.py rumormill|cma|lq|optuna bbob|noisy PARAMETERS CALLS INSTANCES [NAME=NUMBER ...]
 
-The pairs are keywords of `rumormill.minimize`; pycma takes only `nodes`. It needs `coco-experiment` and `cma`. The score is
-the percentage of COCO's 51 targets, from 100 to 1e-8 above the least value, that the returned point reaches.
+The pairs are keywords of `rumormill.minimize`; pycma takes only `nodes`. It needs `coco-experiment`, `cma` and
+`optuna`. The score is the percentage of COCO's 51 targets, from 100 to 1e-8 above the least value, that the returned
+point reaches. Without noise, a rival returns its best call. CALLS can be a list.
 """
 
 import math
 import sys
+from contextlib import suppress
 from typing import Any
 
 import numpy as np
@@ -27,6 +29,10 @@ class Problem:
         self.x0 = np.random.default_rng(self.key).uniform(-4, 4, parameters)
         self.suite: Any = None
         self.function: Any = None
+
+    def __reduce__(self) -> tuple[Any, ...]:
+        """COCO's objects cannot be copied into a worker."""
+        return Problem, self.key
 
     def __call__(self, x: Any) -> float:
         if self.function is None:
@@ -50,36 +56,79 @@ class Problem:
         return float(function._evalfull(x)[1] - least)
 
 
-def with_cma(problem: Problem, calls: int, seed: int, machines: int) -> Any:
-    """The usual population is rounded up to a multiple of the machines, so that none of them is idle."""
+class SpentError(Exception):
+    """A rival has made all its calls, or has reached all targets."""
+
+
+def population(problem: Problem, machines: int) -> int:
+    """The usual one is rounded up to a multiple of the machines, so that none of them is idle."""
+    return machines * math.ceil((4 + int(3 * math.log(len(problem.x0)))) / machines)
+
+
+def noisy_cma(problem: Problem, calls: int, seed: int, machines: int) -> Any:
+    """With noise, the best call is only a lucky one. So this returns the mean."""
     import cma
 
-    usual = 4 + int(3 * math.log(len(problem.x0)))
-    population = machines * math.ceil(usual / machines)
-    search = cma.CMAEvolutionStrategy(problem.x0, SIGMA, {"seed": seed, "verbose": -9, "popsize": population})
+    options = {"seed": seed, "verbose": -9, "popsize": population(problem, machines)}
+    search = cma.CMAEvolutionStrategy(problem.x0, SIGMA, options)
     while search.countevals + search.popsize <= calls and max(search.stds) > 1e-10:
         points = search.ask()
         search.tell(points, [problem(point) for point in points])
     return search.mean
 
 
+def gaps_of_rival(method: str, problem: Problem, calls: int, seed: int, machines: int) -> list[float]:
+    """The gap of each call. pycma restarts with twice the population, and Optuna has COCO's bounds."""
+    import cma
+    import optuna
+
+    gaps: list[float] = []
+
+    def f(x: Any) -> float:
+        gaps.append(problem.gap(x))
+        if len(gaps) >= calls or gaps[-1] < TARGETS[-1]:
+            raise SpentError
+        return problem(x)
+
+    options = {"seed": seed, "verbose": -9, "verb_log": 0}
+    with suppress(SpentError):
+        if method == "cma":
+            cma.fmin2(f, problem.x0, SIGMA, options | {"popsize": population(problem, machines)}, restarts=20)
+        elif method == "lq":
+            cma.fmin_lq_surr2(f, problem.x0, SIGMA, options, restarts=20)
+        else:
+            optuna.logging.disable_default_handler()
+            study = optuna.create_study(sampler=optuna.samplers.TPESampler(seed=seed))
+            while True:
+                trial = study.ask()
+                study.tell(trial, f([trial.suggest_float(f"x{at}", -5, 5) for at in range(len(problem.x0))]))
+    return gaps
+
+
+def last_gaps(method: str, problem: Problem, budgets: list[int], flags: dict[str, Any]) -> list[float]:
+    """The gap of the returned point with each number of calls."""
+    seed, machines = problem.key[2], flags.get("nodes", 1)
+    if method == "rumormill":
+        settings = {"sigma": SIGMA, "seed": seed, "workers": 1, "no_page": True} | flags
+        return [problem.gap(rumormill.minimize(problem, problem.x0, evaluations=it, **settings).x) for it in budgets]
+    if problem.key[0] > 100:
+        return [problem.gap(noisy_cma(problem, calls, seed, machines)) for calls in budgets]
+    gaps = gaps_of_rival(method, problem, max(budgets), seed, machines)
+    return [min(gaps[:calls]) for calls in budgets]
+
+
 def main() -> None:
-    method, suite, parameters, calls = sys.argv[1], sys.argv[2], int(sys.argv[3]), int(sys.argv[4])
+    method, suite, parameters = sys.argv[1], sys.argv[2], int(sys.argv[3])
+    budgets, instances = ([int(number) for number in numbers.split(",")] for numbers in sys.argv[4:6])
     flags: dict[str, Any] = {name: int(value) for name, value in (pair.split("=") for pair in sys.argv[6:])}
-    for instance in map(int, sys.argv[5].split(",")):
-        gaps, worse = [], 0
-        for number in FUNCTIONS[suite]:
-            problem = Problem(number, parameters, instance)
-            if method == "cma":
-                x = with_cma(problem, calls, instance, flags.get("nodes", 1))
-            else:
-                settings: dict[str, Any] = {"evaluations": calls, "seed": instance, "workers": 1, "no_page": True} | flags
-                x = rumormill.minimize(problem, problem.x0, sigma=SIGMA, **settings).x
-            gaps.append(problem.gap(x))
-            worse += gaps[-1] > problem.gap(problem.x0)
-        score = 100 * np.mean(np.array(gaps)[:, None] <= TARGETS)
-        cells = [method, flags.get("nodes", 1), suite, parameters, calls, instance, f"{score:.1f}", worse]
-        print(*cells, " ".join(f"{gap:.1g}" for gap in gaps), sep=",", flush=True)
+    for instance in instances:
+        problems = [Problem(number, parameters, instance) for number in FUNCTIONS[suite]]
+        found = np.array([last_gaps(method, problem, budgets, flags) for problem in problems])
+        first = np.array([problem.gap(problem.x0) for problem in problems])
+        for calls, gaps in zip(budgets, found.T, strict=True):
+            score = 100 * np.mean(gaps[:, None] <= TARGETS)
+            cells = [method, flags.get("nodes", 1), suite, parameters, calls, instance, f"{score:.1f}"]
+            print(*cells, np.sum(gaps > first), " ".join(f"{gap:.1g}" for gap in gaps), sep=",", flush=True)
 
 
 if __name__ == "__main__":

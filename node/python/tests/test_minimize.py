@@ -20,11 +20,12 @@ from rates import usually
 from safetensors.numpy import load_file
 
 GUIDE = (Path(__file__).parents[2] / "docs/guides/black-boxes.md").read_text()
-CARTPOLE, SCIPY, _ = re.findall(r"```python\n(.*?)```", GUIDE, re.DOTALL)
+CARTPOLE, SCIPY, KINDS, _ = re.findall(r"```python\n(.*?)```", GUIDE, re.DOTALL)
 PIG = (Path(__file__).parents[1] / "examples/pig.py").read_text()
 PIG_TABLE, _ = re.findall(r"```csv\n(.*?)```", GUIDE, re.DOTALL)
 LOCAL, SHARE, *_ = re.findall(r"^rumormill ([^#\n]*)", GUIDE, re.MULTILINE)
 NODE = {"no_page": True, "no_mdns": True, "listen": "127.0.0.1:0"}
+PAIRS = {"selection": "mean"}
 
 
 def bowl():
@@ -67,11 +68,12 @@ def test_probes_close_in_on_a_minimum_unless_the_rate_is_fixed():
     assert minimize(valley(), [-1.2, 1], sigma=0.5, seed=1, workers=1, step=0.1).fun > 1
 
 
-def test_a_run_that_ends_worse_returns_its_start_also_in_its_file(capsys):
-    result = minimize(valley(), [1, 1], sigma=0.5, evaluations=60, export="found")
+@pytest.mark.parametrize("flags", [{}, PAIRS])
+def test_a_run_that_finds_nothing_better_returns_its_start_also_in_its_file(capsys, flags):
+    result = minimize(valley(), [1, 1], sigma=0.5, evaluations=60, export="found", **flags)
     assert list(result.x) == [1, 1] and result.fun == 0 and result.nfev <= 60
     assert list(load_file("found/model.safetensors")["x"]) == [1, 1]
-    assert "so the result is the start" in capsys.readouterr().err
+    assert ("so the result is the start" in capsys.readouterr().err) == (flags == PAIRS)
 
 
 @pytest.mark.parametrize("flags", [{}, {"step": 0.2}])
@@ -341,20 +343,21 @@ def test_page_and_metrics_have_the_value_and_the_calls_and_a_stopped_run_goes_on
     assert until(lambda: json.loads(get("view.json"))["points"])[0]["calls"] >= calls
 
 
-@pytest.mark.parametrize("sigma", [1, [0.001, 1, 1000]])
-def test_parameters_of_unlike_sizes_are_found_or_named_as_still_moving(sigma, capsys):
+@pytest.mark.parametrize(("sigma", "flags"), [(1, {}), (1, PAIRS), ([0.001, 1, 1000], PAIRS)])
+def test_parameters_of_unlike_sizes_are_found_or_named_as_still_moving(sigma, flags, capsys):
     def misfit(x):
         return float((((x - [0.002, 3, 4000]) / [0.001, 1, 1000]) ** 2).sum())
 
     result = rumormill.minimize(
-        misfit, np.array([0.001, 1, 1000]), sigma=sigma, evaluations=2000, workers=1, no_page=True
+        misfit, np.array([0.001, 1, 1000]), sigma=sigma, evaluations=2000, workers=1, no_page=True, **flags
     )
-    assert ("still moving" in capsys.readouterr().err) == (result.fun > 1e-3) == (sigma == 1)
+    assert ("still moving" in capsys.readouterr().err) == (result.fun > 1e-3) == (sigma == 1 and flags == PAIRS)
 
 
-def test_the_logged_points_give_the_model_of_a_search(person):
+@pytest.mark.parametrize("count", [10, 70])
+def test_the_logged_points_give_the_model_of_a_search(person, count):
     bowl = "import sys\nfor line in sys.stdin: print(sum((float(x) - 1) ** 2 for x in line.split()[1:]), flush=True)\n"
-    table = "name,value,sigma\n" + "".join(f"x{index},0,0.3\n" for index in range(60))
+    table = "name,value,sigma\n" + "".join(f"x{index},0,0.3\n" for index in range(count))
     anna = person("anna").write(**{"bowl.py": bowl, "bowl.csv": table})
     anna.run("init --members 1 --minimize bowl.csv --evaluations 6000 -- python bowl.py")
     anna.run("node --no-mdns --no-page --listen 127.0.0.1:0 --data-dir own -- python bowl.py")

@@ -32,7 +32,8 @@ impl Limits {
     /// The limits of a node in a run.
     pub fn new(part: &Participation, run: &Manifest) -> Limits {
         let is_endless = !run.has_scripts()
-            && run.rounds.saturating_mul(run.local_steps().into()) >= ENDLESS_GRADIENTS
+            && run.rounds.min(run.expected_rounds()).saturating_mul(run.local_steps().into())
+                >= ENDLESS_GRADIENTS
             && run.time_limit_s().is_none_or(|limit_s| limit_s >= ENDLESS_S);
         let finite = |limit: f64| limit.is_finite().then_some(limit);
         Limits {
@@ -76,7 +77,7 @@ pub fn statement(run: &Prepared, limits: Limits) -> String {
     };
     let rested_s = limits.written_per_day.map_or(0.0, |limit| written / limit * DAY_S);
     let pace_s = work_s.max(rested_s).max(limits.sent_per_s.map_or(0.0, |limit| sent / limit));
-    let whole_s = (manifest.rounds_total() as f64 * pace_s)
+    let whole_s = (manifest.expected_rounds() as f64 * pace_s)
         .min(manifest.time_limit_s().unwrap_or(f64::INFINITY));
     let rounds = whole_s.min(MONTH_S) / pace_s;
     let cpu_s = match &head {

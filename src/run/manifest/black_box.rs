@@ -371,6 +371,13 @@ impl Manifest {
         self.black_box.as_ref().is_some_and(|settings| settings.adaptive.is_some())
     }
 
+    /// About how many rounds the run has at most. Those of a search end with its calls.
+    pub fn expected_rounds(&self) -> u64 {
+        let settings =
+            self.black_box.as_ref().filter(|it| it.surrogate().is_some() && it.evaluations > 0);
+        settings.map_or(u64::MAX, |settings| settings.evaluations / 2).min(self.rounds_total())
+    }
+
     /// The model of the run's [search](crate::search), if it has one.
     pub fn surrogate(&self) -> Option<Surrogate> {
         self.black_box.as_ref()?.surrogate()

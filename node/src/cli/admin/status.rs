@@ -106,7 +106,7 @@ fn last_status(directory: &Path, wait: Option<&WaitLine>, json: bool) -> Result<
     let file = RunFile::read(&directory.join("run.toml"))?;
     let history = std::fs::read_to_string(directory.join("metrics.jsonl"))?;
     let last: Point = serde_json::from_str(history.lines().last().unwrap_or_default())?;
-    let rounds = if last.finished { last.step } else { file.run.rounds_total() };
+    let rounds = if last.finished { last.step } else { file.run.expected_rounds() };
     let of_rounds =
         if file.run.time_limit_ms > 0 { String::new() } else { format!(" of {rounds}") };
 

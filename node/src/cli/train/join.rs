@@ -104,7 +104,7 @@ fn list() -> Result<u8> {
             crate::console::model_name(&run.model),
             crate::console::inline(&run.data),
             run.time_limit_s()
-                .map_or(format!("{} rounds", run.rounds_total()), crate::console::span),
+                .map_or(format!("{} rounds", run.expected_rounds()), crate::console::span),
             if is_here(&run) { ", joined before" } else { "" }
         );
     }

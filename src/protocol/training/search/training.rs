@@ -169,7 +169,7 @@ impl SearchTraining {
     /// Makes this node's record of the lowest open height.
     fn close(&mut self, run: &Run, me: Origin, patience_s: Option<f64>, now: Time) {
         self.stats.dropped += self.worker.drop_outdated(&self.search) as u64;
-        let (mut record, results) = self.worker.record();
+        let (mut record, results) = self.worker.record(&self.search);
         record.status = self.status(run);
         record.patience_ms = patience_s.map(|seconds| (1000.0 * seconds) as u32);
         record.elapsed_s = run.rules.manifest.time_limit_s().map(|_| self.elapsed_s as f32);

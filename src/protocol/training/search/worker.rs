@@ -181,9 +181,23 @@ impl Worker {
         before - self.finished.len()
     }
 
+    /// The oldest plan of its calls that are not in the next record.
+    fn oldest_plan(&self, search: &Search) -> u64 {
+        let running = self.running.values().filter_map(|(task, _)| match task {
+            Task::New { plan, .. } => Some(plan.number()),
+            Task::Repeat { .. } => None,
+        });
+        let finished = self.finished.iter().skip(CALLS_MAX).filter_map(|it| match it {
+            Finished::New { plan, .. } => Some(*plan),
+            Finished::Repeat { .. } => None,
+        });
+        running.chain(finished).fold(search.plan().number(), u64::min)
+    }
+
     /// A record of its oldest results, and their number.
-    pub(super) fn record(&self) -> (Record, usize) {
+    pub(super) fn record(&self, search: &Search) -> (Record, usize) {
         let mut record = Record::default();
+        record.oldest_plan = self.oldest_plan(search) as u8;
         let mut calls = Vec::new();
         for finished in self.finished.iter().take(CALLS_MAX) {
             match *finished {
