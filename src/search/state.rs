@@ -248,6 +248,10 @@ impl Search {
                 taken.push(Reported { call, member: origin, estimate, is_repetition: true });
             }
         }
+        // With further calls to audit, a member could keep a run from ending.
+        if self.ending > LAST_CALLS_HEIGHTS {
+            return;
+        }
         for (place, coded) in record.calls() {
             let Some(plan) = self.plan_of(place.plan).cloned() else { continue };
             let candidate = plan.candidate(&problem.space, origin, place.index);
@@ -311,6 +315,8 @@ impl Search {
         }
         if problem.has_audits() && (working.len() > 1 || bench.faulty > 0) {
             self.audits.open(&bench, &mut subjects, is_ending);
+        } else {
+            self.audits.cases.clear();
         }
         convictions
     }

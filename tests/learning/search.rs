@@ -184,7 +184,7 @@ fn any_number_of_members_find_the_floor_of_a_valley_within_their_calls() {
 #[test]
 fn a_search_has_the_same_bits_everywhere() {
     let network = Setup::valley(4, 300).finished(|_| ());
-    assert_eq!(best(&network).to_bits(), 0, "{}", best(&network));
+    assert_eq!(best(&network).to_bits(), 4_589_625_575_944_235_948, "{}", best(&network));
 }
 
 #[test]

@@ -42,7 +42,11 @@ def test_a_friend_gets_the_types_and_the_goal_of_the_creator():
         return -((x["layers"] - 2) ** 2) - (x["gain"] - 0.3) ** 2 - (place != 3)
 
     x0, tickets = {"layers": 5, "gain": 1, "mode": "very slow"}, Queue()
-    kinds = {"bounds": {"layers": (0, 9), "gain": (0, 2)}, "integrality": {"layers": True}, "choices": {"mode": choices}}
+    kinds = {
+        "bounds": {"layers": (0, 9), "gain": (0, 2)},
+        "integrality": {"layers": True},
+        "choices": {"mode": choices},
+    }
     with ThreadPoolExecutor() as threads:
         flags = {"evaluations": 1000, "share": True, "on_ticket": tickets.put, "data_dir": "a", "maximize": True}
         mine = threads.submit(rumormill.minimize, f, x0, **kinds, **flags, **NODE)
@@ -69,11 +73,15 @@ def test_wrong_kinds_get_a_sentence(x0, flags, expected):
 
 
 def test_a_result_is_the_best_of_its_calls_and_goes_on_by_names(person):
-    table = "name,type,value,min,max,log,choices\nsolver,choice,greedy,,,,greedy|beam|exact\nrate,float,1,1e-6,10,yes,\n"
+    table = (
+        "name,type,value,min,max,log,choices\nsolver,choice,greedy,,,,greedy|beam|exact\nrate,float,1,1e-6,10,yes,\n"
+    )
     more = "name,value,sigma,choices\nnew,4,1,\nsolver,beam,,exact|beam\nrate,1,1,\n"
     value = "(x[-2] != 'exact') + (float(x[-1]) - 0.01) ** 2 + (float(x[0]) - 4 if len(x) > 2 else 0) ** 2"
     anna = person("anna").write(**{"f.py": program(value), "p.csv": table, "more.csv": more})
-    anna.run(f"local --no-page --nodes 4 --minimize p.csv --evaluations 400 --export first -- {PYTHON} f.py")
+    anna.run(
+        f"local --no-page --nodes 4 --audits 50 --minimize p.csv --evaluations 400 --export first -- {PYTHON} f.py"
+    )
     result = {row["name"]: row["value"] for row in rows(anna.folder / "first/parameters.csv")}
     calls = rows(anna.folder / "first/calls.csv")
     best = min((call for call in calls if call["error"] == "0.0"), key=lambda call: float(call["value"]))
@@ -101,7 +109,9 @@ def test_a_program_whose_answers_are_of_no_use_stops_the_run(person, value, expe
 def test_the_page_shows_the_search_and_a_killed_run_has_kept_its_best_point(person):
     value = "time.sleep(0.02) or (float(x[0]) - 3) ** 2"
     anna = person("anna").write(**{"f.py": program(value), "p.csv": "<b>x,0,1"})
-    local = anna.start(f"local --page 127.0.0.1:0 --nodes 2 --minimize p.csv --evaluations 1000000 -- {PYTHON} f.py")
+    local = anna.start(
+        f"local --page 127.0.0.1:0 --nodes 2 --audits 50 --minimize p.csv --evaluations 1000000 -- {PYTHON} f.py"
+    )
     page = local.line("watch it at").split()[-1]
 
     def view():

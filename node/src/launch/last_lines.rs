@@ -74,6 +74,8 @@ pub(super) fn finish(
             line.probes,
             if line.length.is_some_and(|length| length.pace.is_some()) {
                 "bytes of records made"
+            } else if run.surrogate().is_some() {
+                "calls made"
             } else {
                 "projected gradients measured"
             }

@@ -155,11 +155,15 @@ class Form:
         except (TypeError, ValueError) as error:
             raise ValueError(f"log and grid must have one entry, one per parameter, or be dicts: {error}") from None
         if bounds is not None or self.is_whole.any() or is_log.any() or grid is not None:
-            columns = [[it if np.isfinite(it) else None for it in side.tolist()] for side in (inner_low, inner_high, steps)]
+            columns = [
+                [it if np.isfinite(it) else None for it in side.tolist()] for side in (inner_low, inner_high, steps)
+            ]
             rows = zip(*columns, self.is_whole.tolist(), is_log.tolist(), strict=True)
             start["bounds"] = [dict(zip(["min", "max", "grid", "whole", "log"], row, strict=True)) for row in rows]
         places = self.places().items()
-        start["choices"] = [{"parameter": at, "names": self.choices[name]} for name, at in places if name in self.choices]
+        start["choices"] = [
+            {"parameter": at, "names": self.choices[name]} for name, at in places if name in self.choices
+        ]
         return start
 
     def point(self, words: Sequence[str]) -> Any:
