@@ -24,7 +24,8 @@ use rumormill::data::{idx, libsvm, tabular};
 use rumormill::model::params::{State, TensorSpec};
 use rumormill::protocol::message::{Frame, Part, Request, Response};
 use rumormill::protocol::{Config, Entry, Input, Output, Protocol};
-use rumormill::run::manifest::{Founders, Manifest, Subspace};
+use rumormill::run::manifest::{Adaptive, BlackBox, Founders, Manifest, Subspace, Surrogate};
+use rumormill::search::{self, Search};
 use rumormill::sparse::codec::{Codec, record_len};
 use rumormill::sparse::gram::Comparison;
 use rumormill::sparse::job;
@@ -41,7 +42,7 @@ pub struct Target {
 }
 
 /// All decoders of bytes from peers or files, except files that only the node itself uses.
-pub const TARGETS: [Target; 19] = [
+pub const TARGETS: [Target; 20] = [
     Target { name: "frame", check: frame, samples: || trained().frames },
     Target { name: "request", check: request, samples: requests },
     Target { name: "response", check: response, samples: || trained().responses },
@@ -58,6 +59,7 @@ pub const TARGETS: [Target; 19] = [
         samples: || conversations(&sparse_manifest()),
     },
     Target { name: "record", check: record, samples: || vec![(0..=255).collect()] },
+    Target { name: "calls", check: calls, samples: call_records },
     Target { name: "vector", check: vector, samples: vector_frames },
     Target { name: "manifest", check: manifest, samples: || vec![manifest_text()] },
     Target { name: "idx", check: idx_file, samples: idx_files },
@@ -709,4 +711,31 @@ fn topologies() -> Vec<Vec<u8>> {
     let mut all: Vec<Vec<u8>> = written.map(String::into_bytes).collect();
     all.push(b">>graph6<<DQc\n".to_vec());
     all
+}
+
+/// All members of a search send this record, in several heights.
+fn calls(bytes: &[u8]) {
+    let Some(record) = search::record::Record::from_bytes(bytes) else { return };
+    let adaptive = Adaptive { start: vec![0.0; 2], noise: 0.0, surrogate: Some(Surrogate::Full) };
+    let settings = BlackBox::new(&[1.0; 2], 0, 4).adapting(adaptive, 0, 4);
+    let mut manifest = Manifest::template().with_black_box(settings);
+    manifest.subspace.audit_permille = 50;
+    let problem = search::Problem::new(&manifest).expect("it has a search");
+    let records: Vec<_> = (0..4).map(|origin| (Origin(origin), record.clone())).collect();
+    let mut search = Search::first(&problem);
+    for height in 0..3 {
+        search.advance(&problem, height, records.len(), &records);
+        assert!(search.is_plausible(&problem, records.len()));
+    }
+}
+
+fn call_records() -> Vec<Vec<u8>> {
+    let mut record = search::record::Record::default();
+    record.status = search::record::Status::Working;
+    record.repeats = vec![(1, 0.5)];
+    for index in 0..8 {
+        let place = search::record::Place { plan: 0, index };
+        record.add(place, search::Coded { byte: 30 * index as u8, exact: None });
+    }
+    vec![record.to_bytes()]
 }

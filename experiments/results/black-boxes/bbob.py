@@ -109,7 +109,7 @@ def last_gaps(method: str, problem: Problem, budgets: list[int], flags: dict[str
     """The gap of the returned point with each number of calls."""
     seed, machines = problem.key[2], flags.get("nodes", 1)
     if method == "rumormill":
-        settings = {"sigma": SIGMA, "seed": seed, "workers": 1, "no_page": True} | flags
+        settings: dict[str, Any] = {"sigma": SIGMA, "seed": seed, "workers": 1, "no_page": True} | flags
         return [problem.gap(rumormill.minimize(problem, problem.x0, evaluations=it, **settings).x) for it in budgets]
     if problem.key[0] > 100:
         return [problem.gap(noisy_cma(problem, calls, seed, machines)) for calls in budgets]

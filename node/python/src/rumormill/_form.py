@@ -168,7 +168,7 @@ class Form:
 
     def point(self, words: Sequence[str]) -> Any:
         """The node's words for a point, in the user's form. A module is always the same one."""
-        arrays = {}
+        arrays: dict[str, Any] = {}
         for (name, like), first in zip(self.arrays.items(), self.places().values(), strict=True):
             if like.shape or self.torch:
                 arrays[name] = np.array(words[first : first + like.size], float).reshape(like.shape).astype(like.dtype)
