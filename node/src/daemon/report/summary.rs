@@ -83,6 +83,8 @@ pub struct NodeSummary {
     pub failure: Option<Failure>,
     /// Not for baselines: the digest chain.
     pub digest: Option<String>,
+    /// The number of heights in that chain.
+    pub certified_heights: u64,
     /// Not for baselines: BLAKE3 hash of the parameters.
     pub state_hash: Option<String>,
     /// Bytes of frames received.

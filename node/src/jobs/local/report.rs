@@ -29,12 +29,20 @@ pub(crate) struct Spread {
 /// only in the limit.
 #[derive(Clone, Debug, Default, Serialize)]
 pub(crate) struct Sameness {
-    /// All digests and state hashes are equal, and the end is certified everywhere.
+    /// All state hashes are equal, and so are the digests of chains of one length. The end is certified everywhere.
     pub identical: Option<bool>,
     /// Digest chain after the last height, of the first honest node.
     pub digest: Option<String>,
     /// BLAKE3 of the parameters, of the first honest node.
     pub state_hash: Option<String>,
+}
+
+/// Whether a node has ended with the model of the `first` one. Nodes with scripts leave one after the
+/// other, so their chains may differ in length.
+fn agrees(node: &NodeSummary, first: &NodeSummary) -> bool {
+    let has_other_history =
+        node.certified_heights == first.certified_heights && node.digest != first.digest;
+    node.certified == Some(true) && node.state_hash == first.state_hash && !has_other_history
 }
 
 /// Bytes on all links together, per gradient.
@@ -262,10 +270,7 @@ impl Summary {
             first.length.unwrap_or_default();
         let (digest, state_hash) = (first.digest.clone(), first.state_hash.clone());
         let is_record_set = args.algorithm.is_record_set();
-        let agrees = |node: &&NodeSummary| {
-            node.certified == Some(true) && node.digest == digest && node.state_hash == state_hash
-        };
-        let identical = is_record_set.then(|| honest.iter().all(agrees));
+        let identical = is_record_set.then(|| honest.iter().all(|node| agrees(node, first)));
         let gradients =
             total(if is_record_set { |node| node.accepted } else { |node| node.probes });
         let each = |bytes| (gradients > 0).then(|| total(bytes) as f64 / gradients as f64);
@@ -629,4 +634,23 @@ fn own_choices(args: &LocalArgs) -> Option<String> {
         Vec::from_iter(flags.into_iter().filter_map(|(flag, is_given)| is_given.then_some(flag)));
     (!given.is_empty() && args.algorithm.is_record_set())
         .then(|| format!("try the run without your {}", given.join(" and ")))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_longer_chain_with_the_same_model_agrees_and_another_history_does_not() {
+        let line = |certified_heights, digest: &str, model: &str| NodeSummary {
+            certified: Some(true),
+            certified_heights,
+            digest: Some(digest.into()),
+            state_hash: Some(model.into()),
+            ..NodeSummary::default()
+        };
+        assert!(agrees(&line(5, "b", "m"), &line(4, "a", "m")));
+        assert!(!agrees(&line(4, "b", "m"), &line(4, "a", "m")));
+        assert!(!agrees(&line(5, "b", "n"), &line(4, "a", "m")));
+    }
 }

@@ -106,6 +106,7 @@ impl Inspector<'_> {
             length: Some(RunLength::of(self.protocol)),
             rollbacks: self.protocol.state().guard().map_or(0, |guard| guard.rollbacks()),
             digest: Some(self.protocol.digest().to_string()),
+            certified_heights: self.protocol.certified(),
             bytes_in: counts.bytes_received,
             bytes_out: counts.bytes_sent,
             idle_fraction: (counts.idle.as_secs_f64() / running_s.max(1e-9)).min(1.0),
