@@ -104,7 +104,11 @@ impl Audits {
     }
 
     /// Takes the lowest claim as it is, in a run in which nobody may lie.
-    pub(super) fn trust_claim(&mut self, subjects: &Subjects<'_>) {
+    pub(super) fn trust_claim(&mut self, subjects: &mut Subjects<'_>) {
+        // After an exclusion, a rounded value can be the lowest one, and nobody would correct it.
+        for member in subjects.members.iter_mut() {
+            member.lowest.take_if(|call| call.estimate.is_none_or(|it| it.error > 0.0));
+        }
         let claim = self.claim(subjects.members);
         if self.trusted.as_ref().map(|best| &best.call) != claim.as_ref() {
             let restarts = subjects.descent.restarts();
@@ -217,14 +221,23 @@ impl Audits {
         } else if self.credit >= 1.0 {
             self.take_turn(bench, subjects);
         }
-        if bench.faulty > 0 && (is_ending || self.trusted.is_some()) {
-            self.audit(self.claim(subjects.members), true, subjects);
+        let claim = self.claim(subjects.members);
+        let is_due = claim.as_ref().is_some_and(|claim| self.is_far_behind(claim));
+        if bench.faulty > 0 && (is_ending || is_due || self.trusted.is_some()) {
+            self.audit(claim, true, subjects);
         }
         for case in &mut self.cases {
             if let Verdict::Open(count) = case.verdict(bench) {
                 self.credit -= case.ask(bench, count) as f64;
             }
         }
+    }
+
+    /// Whether a `claim` has come after a quarter more calls than the result. It does not wait for its
+    /// turn then, so a run that is stopped has a recent result.
+    fn is_far_behind(&self, claim: &Call) -> bool {
+        let confirmed = self.confirmed.as_ref().map_or(0, |best| best.call.serial);
+        claim.serial > confirmed + confirmed / 4
     }
 
     fn take_turn(&mut self, bench: &Bench<'_>, subjects: &mut Subjects<'_>) {

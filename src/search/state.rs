@@ -311,7 +311,7 @@ impl Search {
         let mut subjects =
             Subjects { members: &mut self.members, descent: &mut self.descent, spread };
         if bench.faulty == 0 {
-            self.audits.trust_claim(&subjects);
+            self.audits.trust_claim(&mut subjects);
         }
         if problem.has_audits() && (working.len() > 1 || bench.faulty > 0) {
             self.audits.open(&bench, &mut subjects, is_ending);
