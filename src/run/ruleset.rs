@@ -37,6 +37,9 @@ pub struct Ruleset {
     /// With SPSA, members [probe each other's momenta](crate::spsa::monna). Otherwise, they rate
     /// records where momenta do not fit.
     pub probed_momenta: bool,
+    /// [Their momenta](crate::subspace::black_box::momenta) weigh the members that call a black box
+    /// in pairs.
+    pub weighed_pairs: bool,
     /// The test within the rounds of SPSA's default defense.
     pub spsa_aggregator: fn(&Manifest) -> &'static dyn Aggregator,
     /// With SPSA, only the most senior members vote, as many as a [committee](crate::spsa::committee) has.
@@ -92,6 +95,7 @@ impl Ruleset {
         awaited_members: true,
         momenta: true,
         probed_momenta: true,
+        weighed_pairs: true,
         spsa_aggregator: Manifest::cosines,
         capped_voters: true,
         numbered_columns: true,

@@ -159,7 +159,8 @@ impl Case {
         let is_disputed = median.is_some_and(|value| backers(value).count() < count);
         if !is_disputed
             && !self.is_best
-            && let Some(value) = median.filter(|_| count > 1)
+            && count > 1
+&& let Some(value) = median
         {
             return Verdict::Value(value);
         }

@@ -128,7 +128,9 @@ impl Matrix {
         for _ in 0..SWEEPS_MAX {
             let mut is_diagonal = true;
             for (p, q) in (0..side).flat_map(|q| (0..q).map(move |p| (p, q))) {
-                let (first, second, between) = (matrix[p][p], matrix[q][q], matrix[p][q]);
+                let first = matrix[p][p];
+let second = matrix[q][q];
+let between = matrix[p][q];
                 if between.abs() <= f64::EPSILON * first.abs().sqrt() * second.abs().sqrt() {
                     continue;
                 }

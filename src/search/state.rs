@@ -244,7 +244,8 @@ impl Search {
             if let Some(case) = self.audits.cases.iter_mut().find(is_asked) {
                 case.hear(origin, value);
                 member.count(value.is_nan());
-                let (call, estimate) = (Arc::clone(&case.call), Estimate::exact(value));
+                let call = Arc::clone(&case.call);
+let estimate = Estimate::exact(value);
                 taken.push(Reported { call, member: origin, estimate, is_repetition: true });
             }
         }

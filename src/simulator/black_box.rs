@@ -197,6 +197,8 @@ pub struct Outcome {
     pub calls: u64,
     /// Excluded honest members, and excluded liars.
     pub excluded: [usize; 2],
+    /// The largest part of the rounds in which an honest member has had no weight.
+    pub left_out: f64,
     /// The reward over time, in seconds.
     pub curve: Vec<(f64, f64)>,
 }
@@ -293,7 +295,10 @@ impl Trial {
         assert!((0..honest).all(|node| network.trainer.state(node) == last));
         let excluded = network.protocol(0).state().excluded();
         let liars = excluded.keys().filter(|origin| origin.index() >= honest).count();
+        let credits = network.protocol(0).state().credits(network.protocol(0).manifest());
+        let left_out = credits[..honest].iter().map(|credit| credit.left_out).max().unwrap_or(0);
         Outcome {
+            left_out: left_out as f64 / network.protocol(0).training().round().0 as f64,
             solved_s: curve.iter().find(|(_, reward)| *reward >= target).map(|(at_s, _)| *at_s),
             reward: curve.last().map_or(f64::NAN, |(_, reward)| *reward),
             calls: (0..members).map(|node| network.protocol(node).stats().forward).sum(),
@@ -360,23 +365,23 @@ mod tests {
         assert!(alone > 3.5 * four && alone > 2.5 * with_slow, "{alone} {four} {with_slow}");
     }
 
+    /// This liar knows what the others measure. The game starts at 0.40, and ends near 0.49 without it.
     #[test]
-    fn the_harm_of_a_loud_liar_is_bounded() {
-        let trial =
-            Trial { lie: Some(FaultKind::LargestOpposing), ..Trial::new(Task::Game, 4, 8000) };
-        // The game starts at 0.40. This liar knows what the others measure, and drags it to 0.34. Without `clip_to_honest`, to 0.
-        let Outcome { reward, excluded, .. } = trial.run(1);
-        assert!(reward > 0.25 && excluded == [0, 0], "{reward}");
+    #[ignore = "longer: takes a few seconds"]
+    fn a_loud_liar_does_not_spoil_a_game_that_cannot_be_audited() {
+        let lie = Some(FaultKind::LargestOpposing);
+        let Outcome { reward, left_out, .. } =
+            Trial { lie, ..Trial::new(Task::Game, 4, 60_000) }.run(3);
+        assert!(reward > 0.46 && left_out < 0.02, "{reward} {left_out}");
     }
 
-    /// These members are equally fast. Beside a slow one, such a liar can spoil the result.
     #[test]
-    fn a_liar_that_cannot_be_audited_only_slows_equal_members_down() {
-        let trial =
-            Trial { lie: Some(FaultKind::SignFlip), ..Trial::new(Task::NoisyBowl, 4, 6000) };
+    fn a_liar_that_cannot_be_audited_loses_its_weight_and_a_slow_member_keeps_its_own() {
+        let lie = Some(FaultKind::SignFlip);
+        let trial = Trial { lie, slower: 4, ..Trial::new(Task::NoisyBowl, 4, 6000) };
         for seed in crate::seeds(8) {
-            let Outcome { reward, excluded, .. } = trial.run(seed);
-            assert!(reward > -10.0 && excluded == [0, 0], "seed {seed}: {reward}");
+            let Outcome { reward, left_out, .. } = trial.run(seed);
+            assert!(reward > -0.5 && left_out < 0.02, "seed {seed}: {reward} {left_out}");
         }
     }
 

@@ -2,14 +2,17 @@
 
 python bbob.py rumormill|cma|lq|optuna bbob|noisy PARAMETERS CALLS INSTANCES [NAME=NUMBER ...]
 
-The pairs are keywords of `rumormill.minimize`; pycma takes only `nodes`. It needs `coco-experiment`, `cma` and
+The pairs are `nodes`, which pycma takes too, and keywords of `rumormill.minimize`. It needs `coco-experiment`, `cma` and
 `optuna`. The score is the percentage of COCO's 51 targets, from 100 to 1e-8 above the least value, that the returned
 point reaches. Without noise, a rival returns its best call. CALLS can be a list.
 """
 
 import math
 import sys
-from contextlib import suppress
+from concurrent.futures import ProcessPoolExecutor, ThreadPoolExecutor
+from contextlib import chdir, suppress
+from functools import partial
+from tempfile import TemporaryDirectory
 from typing import Any
 
 import numpy as np
@@ -105,12 +108,26 @@ def gaps_of_rival(method: str, problem: Problem, calls: int, seed: int, machines
     return gaps
 
 
+def on_hosts(problem: Problem, calls: int, seed: int, nodes: int = 1, **flags: Any) -> Any:
+    """The point that rumormill returns. Each member is a process of its own, and joins with a ticket."""
+    own: dict[str, Any] = {"workers": 1, "no_page": True}
+    run = own | {"sigma": SIGMA, "seed": seed, "evaluations": calls} | flags
+    with TemporaryDirectory() as folder, chdir(folder), ThreadPoolExecutor(nodes) as threads:
+        if nodes == 1:
+            return rumormill.minimize(problem, problem.x0, **run).x
+
+        def invite(ticket: str) -> None:
+            for friend in range(1, nodes):
+                threads.submit(rumormill.minimize, problem, problem.x0, ticket=ticket, data_dir=str(friend), **own)
+
+        return rumormill.minimize(problem, problem.x0, share=True, on_ticket=invite, members=nodes, **run).x
+
+
 def last_gaps(method: str, problem: Problem, budgets: list[int], flags: dict[str, Any]) -> list[float]:
     """The gap of the returned point with each number of calls."""
     seed, machines = problem.key[2], flags.get("nodes", 1)
     if method == "rumormill":
-        settings: dict[str, Any] = {"sigma": SIGMA, "seed": seed, "workers": 1, "no_page": True} | flags
-        return [problem.gap(rumormill.minimize(problem, problem.x0, evaluations=it, **settings).x) for it in budgets]
+        return [problem.gap(on_hosts(problem, calls, seed, **flags)) for calls in budgets]
     if problem.key[0] > 100:
         return [problem.gap(noisy_cma(problem, calls, seed, machines)) for calls in budgets]
     gaps = gaps_of_rival(method, problem, max(budgets), seed, machines)
@@ -123,7 +140,8 @@ def main() -> None:
     flags: dict[str, Any] = {name: int(value) for name, value in (pair.split("=") for pair in sys.argv[6:])}
     for instance in instances:
         problems = [Problem(number, parameters, instance) for number in FUNCTIONS[suite]]
-        found = np.array([last_gaps(method, problem, budgets, flags) for problem in problems])
+        with ProcessPoolExecutor() as processes:
+            found = np.array(list(processes.map(partial(last_gaps, method, budgets=budgets, flags=flags), problems)))
         first = np.array([problem.gap(problem.x0) for problem in problems])
         for calls, gaps in zip(budgets, found.T, strict=True):
             score = 100 * np.mean(gaps[:, None] <= TARGETS)

@@ -34,9 +34,10 @@ impl BlackBoxArgs {
         let [honest, liars] =
             [0, 1].map(|kind| all.iter().map(|(_, own)| own.excluded[kind]).sum::<usize>());
         let (middle, calls) = (all.len() / 2, all.iter().map(|(_, own)| own.calls).max());
+        let left_out = all.iter().map(|(_, own)| 100.0 * own.left_out).fold(0.0, f64::max);
         let summary = format!(
             "solved after {:.0} s in the median, {:.0} s at worst; last reward {:.3}, {:.3} at worst; at most {} calls; excluded: \
-             {honest} honest, {liars} lying",
+             {honest} honest, {liars} lying; an honest member lost at most {left_out:.1} % of the rounds",
             times[middle],
             times[all.len() - 1],
             rewards[middle],

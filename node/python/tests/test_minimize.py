@@ -204,7 +204,7 @@ def test_audits_exclude_a_liar_if_seeds_repeat_and_nobody_otherwise(capsys):
     usually(report["faulty"][0]["excluded_from_round"] and not report["honest_excluded_fraction"])
     assert "cannot audit" not in capsys.readouterr().err
     result = minimize(lambda x, seed: ((x - 5) ** 2).sum() + os.urandom(1)[0] / 100, **flags)
-    assert "a liar can slow the run down" in capsys.readouterr().err
+    assert "A liar can slow the run down" in capsys.readouterr().err
     usually(result.fun < 10)
     assert result.report["faulty"][0]["excluded_from_round"] is None
 

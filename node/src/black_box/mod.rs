@@ -1,8 +1,10 @@
-//! A user's function that gives only a number. `node/docs/reference/program-protocols.md` has the lines that it reads and prints.
+//! A user's function that gives only a number. `node/docs/reference/program-protocols.md` has the
+//! lines that it reads and prints.
 //!
-//! A `pool` of processes makes the calls, and a `tally` counts what comes of them. `objective` makes the function look like any
-//! other model. `start` has its first parameters, from a table or from the `parent` in Python. The `trial` has the calls before
-//! the run, and looks for a `scratch` file. `result` judges the end, and writes it as a table, beside that of the `calls`.
+//! A `pool` of processes makes the calls, and a `tally` counts what comes of them. `objective` makes
+//! the function look like any other model. `start` has its first parameters, from a table or from
+//! the `parent` in Python. The `trial` has the calls before the run, and looks for a `scratch` file.
+//! `result` judges the end, and writes it as a table. `calls` writes the table of all calls.
 
 mod calls;
 mod objective;

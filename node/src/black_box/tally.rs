@@ -104,9 +104,18 @@ impl Tally {
         }
     }
 
-    /// The best value of a search, or else the mean of the last pairs. That costs no calls, but these were a probe's width away from the model.
+    /// The best value of a search. Until one is confirmed, the least of this node's last calls
+    /// stands in for it.
+    ///
+    /// With pairs, it is the mean of the last ones. That costs no calls, but these were a probe's
+    /// width away from the model.
     pub(super) fn recent(&self) -> f64 {
-        self.best.unwrap_or_else(|| self.recent.iter().sum::<f64>() / self.recent.len() as f64)
+        let recent = self.recent.iter().copied();
+        match self.best {
+            Some(best) => best,
+            None if self.are_single => recent.reduce(f64::min).unwrap_or(f64::NAN),
+            None => recent.sum::<f64>() / self.recent.len() as f64,
+        }
     }
 }
 
@@ -122,6 +131,17 @@ mod tests {
             tally.note(&[Ok(1.0), if is_dropped(*pair) { Err(dropped.clone()) } else { Ok(2.0) }]);
             tally.failure.is_some()
         })
+    }
+
+    #[test]
+    fn a_search_shows_its_least_call_until_one_is_confirmed() {
+        let mut tally = Tally::default();
+        for value in [5.0, 1.0, 9.0] {
+            tally.note(&[Ok(value)]);
+        }
+        assert_eq!(tally.recent(), 1.0);
+        tally.note_best(2.0);
+        assert_eq!(tally.recent(), 2.0);
     }
 
     #[test]

@@ -197,8 +197,8 @@ impl RunDescription {
         let last_calls = 2 * objective.seeds - objective.measure(&objective.base).len();
         if repeats == Some(false) {
             say!(
-                "your function gives other values for the same parameters and seed, so members cannot audit each other. Each one's \
-                 influence is bounded, but a liar can slow the run down or spoil its result, unnoticed"
+                "your function gives other values for the same parameters and seed, so members cannot audit each other. From \
+                 four members on, one whose values keep differing from the others' loses its weight. A liar can slow the run down"
             );
         }
         let black_box = BlackBox {

@@ -109,7 +109,14 @@ pub fn parameters(bytes: &[u8]) -> Result<Parameters, String> {
     let mut names = BTreeSet::new();
     let mut found = Vec::new();
     for row in &rows {
-        let parameter = reader.parameter(row).map_err(|problem| in_line(row, problem))?;
+        let parameter = match reader.parameter(row) {
+            Ok(parameter) => parameter,
+            Err(_) if found.is_empty() && is_header(&first) && roles.column(Role::Choices).is_none() && is_header(row) => {
+                let problem = "has no number, like a second header or a row of units; leave one header above the parameters";
+                return Err(in_line(row, problem.into()));
+            }
+            Err(problem) => return Err(in_line(row, problem)),
+        };
         if !names.insert(parameter.name.clone()) {
             return Err(in_line(
                 row,

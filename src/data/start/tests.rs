@@ -124,6 +124,8 @@ fn a_wrong_row_is_named() {
         ("a,1\na,2\n", "line 2: \"a\" has two rows"),
         ("a,1,0,9\n", "line 1: has 4 cells, and no header"),
         ("name,value\na,1\nb,2,5\nc,3\n", "line 3: has 3 cells"),
+        ("name,value,sigma\n,m,m\na,1,0.5\n", "line 2: has no number, like a second header"),
+        ("Parameter,Start,\nname,value,sigma\na,1,0.5\n", "line 2: has no number, like a second"),
         ("1,2\n3,4\n", "line 1: does not begin with a name"),
         ("name,from,to\na,1,2\n", "line 1: it is unclear what the numbers under \"from\", \"to\""),
         (

@@ -144,7 +144,9 @@ impl HeightOutcome {
     pub(in crate::protocol) fn has_large_parts(&self) -> bool {
         match &self.method {
             MethodOutcome::Projected(own) => {
-                own.defense.momenta.is_some() || !own.defense.dossiers.is_empty()
+                own.defense.momenta.is_some()
+                    || own.defense.pair_momenta.is_some()
+                    || !own.defense.dossiers.is_empty()
             }
             MethodOutcome::Sparse(_) => false,
             MethodOutcome::Search(own) => own.search.is_some(),
@@ -155,6 +157,7 @@ impl HeightOutcome {
         match &mut self.method {
             MethodOutcome::Projected(own) => {
                 own.defense.momenta = None;
+                own.defense.pair_momenta = None;
                 own.defense.dossiers = Vec::new();
             }
             MethodOutcome::Sparse(_) => {}

@@ -16,6 +16,7 @@ use crate::spsa::monna::bound::Momenta;
 use crate::spsa::monna::score::Score;
 use crate::spsa::outcome::{SpsaOutcome, SpsaSettings};
 use crate::subspace::audit::{Sample, Watch};
+use crate::subspace::black_box::momenta::PairMomenta;
 use crate::subspace::black_box::noise::TwinSchedule;
 use crate::subspace::learning_rate::Lengths;
 use crate::subspace::outcome::{BlackBoxOutcome, SubspaceOutcome};
@@ -162,6 +163,8 @@ pub(in crate::protocol) struct DefenseOutcome {
     pub dossiers: Vec<Dossier>,
     /// The members' momenta after this height. They are large, so only the newest outcome has them.
     pub momenta: Option<Arc<Momenta>>,
+    /// Their momenta in a run with a black box's pairs. Only the newest outcome has them.
+    pub pair_momenta: Option<Arc<PairMomenta>>,
 }
 
 impl DefenseOutcome {
@@ -189,6 +192,9 @@ impl DefenseOutcome {
         if let Some(momenta) = &mut self.momenta {
             Arc::make_mut(momenta).forget(place);
         }
+        if let Some(momenta) = &mut self.pair_momenta {
+            Arc::make_mut(momenta).forget(place);
+        }
     }
 
     fn is_plausible(&self, manifest: &Manifest, roster_len: usize) -> bool {
@@ -201,6 +207,10 @@ impl DefenseOutcome {
             && self.dossiers.iter().all(|dossier| dossier.is_plausible(roster_len))
             && self.weights.iter().all(|weight| (0.0..=1.0).contains(weight))
             && self.momenta.as_ref().is_none_or(|all| all.is_plausible(roster_len, parameters))
+            && self
+                .pair_momenta
+                .as_ref()
+                .is_none_or(|all| all.is_plausible(roster_len, manifest.pair_direction_len()))
             && self.reputation.is_plausible(roster_len)
     }
 }

@@ -7,6 +7,7 @@ use crate::run::ruleset::{Ruleset, SparseRuleset, SubspaceRuleset};
 pub(super) const RELEASE_0_8: Ruleset = Ruleset {
     mended_tables: false,
     probed_momenta: false,
+    weighed_pairs: false,
     spsa_aggregator: spsa::aggregator,
     ..Ruleset::PRESENT
 };

@@ -371,6 +371,21 @@ impl Manifest {
         self.black_box.as_ref().is_some_and(|settings| settings.adaptive.is_some())
     }
 
+    /// Whether members call a black box in pairs, and are weighed by their momenta.
+    pub fn weighs_pairs(&self) -> bool {
+        self.is_black_box() && self.surrogate().is_none() && self.ruleset().weighed_pairs
+    }
+
+    /// The number of entries in the direction of a black box's pair. Probes that adapt have none
+    /// for fixed parameters.
+    pub fn pair_direction_len(&self) -> usize {
+        let Some(settings) = &self.black_box else { return 0 };
+        let all: u32 = settings.sigma.iter().map(|(count, _)| count).sum();
+        let fixed = settings.bounds.iter().filter(|(_, bounds)| bounds.is_fixed());
+        let fixed: u32 = fixed.map(|(count, _)| count).sum();
+        (if settings.adaptive.is_some() { all - fixed } else { all }) as usize
+    }
+
     /// About how many rounds the run has at most. Those of a search end with its calls.
     pub fn expected_rounds(&self) -> u64 {
         let settings =

@@ -12,11 +12,12 @@
 //! In most runs, the rate `η`, the width `w` and the shape of the directions adapt: that is the [`Search`], with its `shape`, the
 //! `noise` that stops it, and the `leanings` that guard it. In the others, `w` is 1, and the model is a vector of integers like any
 //! other. These are runs with very many parameters or a fixed rate. The [`Domain`] knows both kinds of
-//! model, and keeps each call within the `bounds`.
+//! model, and keeps each call within the `bounds`. The members' [`momenta`] show who lies.
 
 mod bounds;
 mod domain;
 mod leanings;
+pub mod momenta;
 pub mod noise;
 mod scale;
 mod search;
@@ -27,6 +28,7 @@ pub use domain::{Domain, Probes, START_MAX, slope};
 pub use search::{Findings, Pair, Search};
 
 use super::learning_rate::Distance;
+use crate::base::id::{Round, Slot};
 use crate::run::manifest::{BlackBox, FIRST_RATE, Manifest};
 use crate::spsa::lb8;
 
@@ -51,14 +53,42 @@ pub fn byte(difference: f64, exponent: i32) -> u8 {
     }
 }
 
-/// The differences of a round, clipped, and scaled to length 1. Draws do not lower the median. Empty if all are draws.
+/// The median size of a round's differences. Draws do not lower it. `None` if all are draws.
+pub(crate) fn median_size(differences: impl Iterator<Item = f64>) -> Option<f64> {
+    let mut sizes: Vec<f64> = differences.map(f64::abs).filter(|size| *size > 0.0).collect();
+    sizes.sort_by(f64::total_cmp);
+    sizes.get(sizes.len() / 2).copied()
+}
+
+/// A difference in units of the `median` size, clipped.
+pub(crate) fn in_medians(difference: f64, median: f64) -> f64 {
+    (difference / median).clamp(-CLIP, CLIP)
+}
+
+/// Adds the directions of a round's slots, times their values, to a `vector`.
+pub(crate) fn add_directions(
+    manifest: &Manifest,
+    round: Round,
+    values: &[(Slot, f32)],
+    vector: &mut [f32],
+) {
+    if !manifest.has_adaptive_probes() {
+        return manifest.basis().add_directions(round, values, vector);
+    }
+    let signs = search::signs(&manifest.draws(), round, vector.len());
+    for (slot, value) in values {
+        for (sum, sign) in vector.iter_mut().zip(search::direction(&signs, *slot)) {
+            *sum += value * sign as f32;
+        }
+    }
+}
+
+/// The differences of a round, clipped, and scaled to length 1. Empty if all are draws.
 pub(super) fn normalized(differences: &[Option<f64>]) -> Vec<f64> {
     let used = differences.iter().rposition(Option::is_some).map_or(0, |last| last + 1);
     let values = differences[..used].iter().map(|value| value.unwrap_or(0.0));
-    let mut sizes = Vec::from_iter(values.clone().map(f64::abs).filter(|size| *size > 0.0));
-    sizes.sort_by(f64::total_cmp);
-    let Some(median) = sizes.get(sizes.len() / 2) else { return Vec::new() };
-    let clipped = values.map(|value| (value / median).clamp(-CLIP, CLIP));
+    let Some(median) = median_size(values.clone()) else { return Vec::new() };
+    let clipped = values.map(|value| in_medians(value, median));
     let length = clipped.clone().map(|value| value * value).sum::<f64>().sqrt();
     clipped.map(|value| value / length).collect()
 }

@@ -25,6 +25,9 @@ const RARELY: u64 = 16;
 /// One in this number of members has twins in such a round.
 const TURNS: usize = 4;
 
+/// Fewer slopes than these cannot show that they are coarse.
+const COARSE_MIN: usize = 8;
+
 /// What the last twins have shown.
 #[derive(Clone, Debug, PartialEq, Encode, Decode)]
 pub(super) struct Noise {
@@ -49,6 +52,17 @@ pub fn level(twins: &[[f64; 2]], slopes: impl Iterator<Item = f64>) -> Option<f6
         return sizes.iter().any(|size| *size != sizes[0]).then_some(0.0);
     }
     Some(median(&sizes).map_or(NOISE_MAX, |usual| (difference / usual).min(NOISE_MAX)))
+}
+
+/// Whether slopes are as coarse as those of wins, draws and losses: two thirds of them have one of
+/// three sizes. Twins then agree by chance, whatever a third of liars sends.
+pub fn are_coarse(slopes: impl Iterator<Item = f64>) -> bool {
+    let mut sizes: Vec<f64> = slopes.map(f64::abs).collect();
+    sizes.sort_by(f64::total_cmp);
+    let mut counts: Vec<usize> = sizes.chunk_by(|a, b| a == b).map(<[f64]>::len).collect();
+    counts.sort_unstable();
+    let frequent: usize = counts.iter().rev().take(3).sum();
+    sizes.len() >= COARSE_MIN && 3 * frequent >= 2 * sizes.len()
 }
 
 impl Noise {
@@ -104,6 +118,14 @@ mod tests {
         assert_eq!(level([0.5, 0.5], [0.5, -0.5, 0.0]), None);
         assert_eq!(level([0.5, 0.5], [0.5, -2.0, 0.0]), Some(0.0));
         assert_eq!(level([0.5, 0.0], [0.5, -0.5, 0.0]), Some(1.0));
+    }
+
+    #[test]
+    fn a_liar_cannot_hide_that_a_game_has_few_results() {
+        let games = [0.5, 0.0, -0.25, 0.0, -0.5, 0.25, 0.0, 0.5];
+        assert!(are_coarse(games.into_iter().chain([0.1, 0.2, 0.3, 0.4])));
+        assert!(!are_coarse((1..=12).map(f64::from)));
+        assert!(!are_coarse([1.0, 2.0, 3.0].into_iter()));
     }
 
     #[test]

@@ -122,7 +122,7 @@ pub struct Search {
 }
 
 /// The random signs of a round.
-fn signs(draws: &RunId, round: Round, parameters: usize) -> Vec<f64> {
+pub(super) fn signs(draws: &RunId, round: Round, parameters: usize) -> Vec<f64> {
     let mut rng = KeyedRng::new("rumormill v23 signs", draws, &[&round.0.to_le_bytes()]);
     (0..parameters).map(|_| if rng.next_u32() & 1 == 0 { 1.0 } else { -1.0 }).collect()
 }
@@ -131,7 +131,7 @@ fn signs(draws: &RunId, round: Round, parameters: usize) -> Vec<f64> {
 ///
 /// Members take slots in turn, and few parameters have only a few directions. So a slot's high bits are folded into its low ones.
 /// Otherwise a member would repeat one direction, and nobody would contradict a liar there.
-fn direction(signs: &[f64], slot: Slot) -> Vec<f64> {
+pub(super) fn direction(signs: &[f64], slot: Slot) -> Vec<f64> {
     let row = (0..u32::BITS).step_by(2).fold(0, |row, shift| row ^ (slot.0 >> shift));
     let entry = |(index, sign): (u32, &f64)| match (index & row).count_ones() % 2 {
         0 => *sign,

@@ -140,7 +140,7 @@ pub(super) async fn tasks(
         })
     });
     // A black box may have run for a night, and its model is small.
-    let backed_up = results.filter(|_| plan.prepared.manifest.is_black_box()).cloned();
+    let backed_up = if plan.prepared.manifest.is_black_box() { results.cloned() } else { None };
     let mut on_backup = backed_up.map(|results| -> OnBackup {
         Arc::new(move |state, round| {
             if let Some(folder) = &results.folder

@@ -37,6 +37,7 @@ use defense::distances::Distances;
 use defense::interface::Defense;
 use defense::monna::Monna;
 use defense::named_rule::NamedRule;
+use defense::pairs::PairDistances;
 use estimator::black_box::BlackBox;
 use estimator::interface::Estimator;
 use estimator::spsa::Spsa;
@@ -56,6 +57,7 @@ pub(in crate::protocol) fn rules_of(manifest: &Manifest) -> ProjectedRules {
         (true, _) if manifest.probes_momenta() => &Monna,
         (true, _) => released::spsa::defense(manifest),
         (false, true) => &Distances,
+        (false, false) if manifest.weighs_pairs() => &PairDistances,
         (false, false) => &NamedRule,
     };
     ProjectedRules { estimator, defense }

@@ -138,7 +138,8 @@ impl Worker {
             let index = if self.row.0 == plan.number() { self.row.1 } else { 0 };
             self.row = (plan.number(), index + 1);
             let candidate = plan.candidate(space, me, index);
-            let (point, seed) = (space.parameters(&candidate.point), candidate.seed);
+            let point = space.parameters(&candidate.point);
+let seed = candidate.seed;
             (point, seed, Task::New { plan: Arc::clone(plan), index, candidate })
         };
         let id = JobId { round, number: self.begun };

@@ -6,4 +6,5 @@ pub(in crate::protocol) mod distances;
 pub(in crate::protocol) mod interface;
 pub(in crate::protocol) mod monna;
 pub(in crate::protocol) mod named_rule;
+pub(in crate::protocol) mod pairs;
 pub(in crate::protocol) mod weighted;

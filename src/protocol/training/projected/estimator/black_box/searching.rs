@@ -78,15 +78,25 @@ impl Searches {
             let descent = *coefficient as f64 / (1_u64 << -COEFFICIENT_LOG2) as f64;
             Some(Pair { slot: Slot(*slot as u32), member: *member, descent })
         };
+        let faulty = manifest.faulty_of(settings.active.len());
+        let twins = records.twins(within, counts);
+        let noise = if manifest.weighs_pairs() {
+            // Loud lies would make the twins' difference look small.
+            assignments.clip_to_honest(faulty);
+            let level = noise::level(&twins, assignments.values());
+            if level == Some(0.0) && noise::are_coarse(assignments.values()) { None } else { level }
+        } else {
+            noise::level(&twins, assignments.values())
+        };
         let found = Findings {
             round: Round(round),
             start: Start::of(manifest),
             pairs: &members.iter().filter_map(pair).collect::<Vec<Pair>>(),
             measured: members.len(),
-            noise: noise::level(&records.twins(within, counts), assignments.values()),
+            noise,
             schedule: settings.projected().schedule.factor(Round(round)),
             members: &settings.active,
-            faulty: manifest.faulty_of(settings.active.len()),
+            faulty,
         };
         let after = Arc::new(before.next(&manifest.draws(), &found));
         let [from, to] = [&before, &after].map(|search| self.domain.at_offset(search.offset()));

@@ -10,6 +10,7 @@ use crate::protocol::agreed::projected::EstimatorOutcome;
 use crate::protocol::decided::decision::Update;
 use crate::protocol::decided::timeline::Coefficients;
 use crate::protocol::run::Run;
+use crate::protocol::training::projected::defense::weighted;
 use crate::protocol::training::projected::estimator::interface::{
     Concluded, Found, OCTAVES, Record, Search, Updater, Weighing,
 };
@@ -40,6 +41,11 @@ impl Stepping for Pairs {
     /// The usual member may well have only draws, and the others' values must not shrink to these.
     fn clipping(&self, manifest: &Manifest, settings: &HeightSettings) -> Clipping {
         Clipping::ToHonest(manifest.faulty_of(settings.active.len()))
+    }
+
+    /// A slot usually has one member, whose weight would cancel out of its mean.
+    fn factors(&self, round: HeldRound<'_>) -> Vec<f64> {
+        weighted::standing(round.records).weights.into_iter().map(f64::from).collect()
     }
 }
 
@@ -72,7 +78,8 @@ impl Updater for BlackBoxUpdater {
     }
 
     fn plain_update(&mut self, round: HeldRound<'_>) -> Option<RoundUpdate> {
-        self.slots.plain_update(round)
+        let leaves_out = weighted::standing(round.records).weights.contains(&0.0);
+        if leaves_out { None } else { self.slots.plain_update(round) }
     }
 
     fn update(&mut self, round: HeldRound<'_>, weighing: Weighing<'_>) -> RoundUpdate {
