@@ -87,6 +87,14 @@ pub(crate) fn exit_code(error: &anyhow::Error) -> u8 {
     }
 }
 
+/// The names of a graph's nodes in a sentence. One with a blank or a comma has quotes.
+pub(crate) fn node_names<'a>(names: impl IntoIterator<Item = &'a String>) -> String {
+    let quoted = |name: &String| {
+        if name.contains([' ', ',']) { format!("{name:?}") } else { name.clone() }
+    };
+    rumormill::data::listed(names.into_iter().map(quoted))
+}
+
 /// A time span for people, such as `3 min 20 s`.
 pub(crate) fn span(seconds: f64) -> String {
     let seconds = seconds.round() as u64;

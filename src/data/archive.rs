@@ -14,13 +14,13 @@ const GZIP: &[u8] = b"\x1f\x8b";
 const UNCOUNTED_MAX: u64 = 256 << 20;
 
 /// A file that was packed, with its name if the archive has one.
-pub(super) type Unpacked = (Option<String>, Vec<u8>);
+pub type Unpacked = (Option<String>, Vec<u8>);
 
 /// What is packed in these bytes, if it has at most `most` bytes. `None` if they are not packed, or are a workbook.
 ///
 /// # Errors
 /// What is wrong with the archive, and what helps.
-pub(super) fn unpack(bytes: &[u8], most: u64) -> Result<Option<Unpacked>, String> {
+pub fn unpack(bytes: &[u8], most: u64) -> Result<Option<Unpacked>, String> {
     if bytes.starts_with(GZIP) {
         let copy = |out: &mut dyn io::Write, most: u64| {
             let mut file = MultiGzDecoder::new(bytes).take(0);

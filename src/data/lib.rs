@@ -48,6 +48,7 @@ pub mod tabular;
 pub mod text;
 pub mod withheld;
 
+pub use archive::{Unpacked, unpack};
 pub use assembly::{AssembleError, SCORES};
 pub use classes::{are_hardly_classes, respell};
 

@@ -160,7 +160,7 @@ impl Case {
         if !is_disputed
             && !self.is_best
             && count > 1
-&& let Some(value) = median
+            && let Some(value) = median
         {
             return Verdict::Value(value);
         }

@@ -129,8 +129,8 @@ impl Matrix {
             let mut is_diagonal = true;
             for (p, q) in (0..side).flat_map(|q| (0..q).map(move |p| (p, q))) {
                 let first = matrix[p][p];
-let second = matrix[q][q];
-let between = matrix[p][q];
+                let second = matrix[q][q];
+                let between = matrix[p][q];
                 if between.abs() <= f64::EPSILON * first.abs().sqrt() * second.abs().sqrt() {
                     continue;
                 }

@@ -245,7 +245,7 @@ impl Search {
                 case.hear(origin, value);
                 member.count(value.is_nan());
                 let call = Arc::clone(&case.call);
-let estimate = Estimate::exact(value);
+                let estimate = Estimate::exact(value);
                 taken.push(Reported { call, member: origin, estimate, is_repetition: true });
             }
         }

@@ -2,9 +2,9 @@
 
 python bbob.py rumormill|cma|lq|optuna bbob|noisy PARAMETERS CALLS INSTANCES [NAME=NUMBER ...]
 
-The pairs are `nodes`, which pycma takes too, and keywords of `rumormill.minimize`. It needs `coco-experiment`, `cma` and
-`optuna`. The score is the percentage of COCO's 51 targets, from 100 to 1e-8 above the least value, that the returned
-point reaches. Without noise, a rival returns its best call. CALLS can be a list.
+The pairs are keywords of `rumormill.minimize`, or `hosts` for that number of separate nodes; pycma takes only `nodes`.
+It needs `coco-experiment`, `cma` and `optuna`. The score is the percentage of COCO's 51 targets, from 100 to 1e-8 above
+the least value, that the returned point reaches. Without noise, a rival returns its best call. CALLS can be a list.
 """
 
 import math
@@ -108,26 +108,26 @@ def gaps_of_rival(method: str, problem: Problem, calls: int, seed: int, machines
     return gaps
 
 
-def on_hosts(problem: Problem, calls: int, seed: int, nodes: int = 1, **flags: Any) -> Any:
-    """The point that rumormill returns. Each member is a process of its own, and joins with a ticket."""
+def minimized(problem: Problem, calls: int, seed: int, hosts: int = 0, **flags: Any) -> Any:
+    """The point that rumormill returns. Each of the `hosts` is a process of its own, and joins with a ticket."""
     own: dict[str, Any] = {"workers": 1, "no_page": True}
     run = own | {"sigma": SIGMA, "seed": seed, "evaluations": calls} | flags
-    with TemporaryDirectory() as folder, chdir(folder), ThreadPoolExecutor(nodes) as threads:
-        if nodes == 1:
-            return rumormill.minimize(problem, problem.x0, **run).x
+    if not hosts:
+        return rumormill.minimize(problem, problem.x0, **run).x
+    with TemporaryDirectory() as folder, chdir(folder), ThreadPoolExecutor(hosts) as threads:
 
         def invite(ticket: str) -> None:
-            for friend in range(1, nodes):
+            for friend in range(1, hosts):
                 threads.submit(rumormill.minimize, problem, problem.x0, ticket=ticket, data_dir=str(friend), **own)
 
-        return rumormill.minimize(problem, problem.x0, share=True, on_ticket=invite, members=nodes, **run).x
+        return rumormill.minimize(problem, problem.x0, share=True, on_ticket=invite, members=hosts, **run).x
 
 
 def last_gaps(method: str, problem: Problem, budgets: list[int], flags: dict[str, Any]) -> list[float]:
     """The gap of the returned point with each number of calls."""
     seed, machines = problem.key[2], flags.get("nodes", 1)
     if method == "rumormill":
-        return [problem.gap(on_hosts(problem, calls, seed, **flags)) for calls in budgets]
+        return [problem.gap(minimized(problem, calls, seed, **flags)) for calls in budgets]
     if problem.key[0] > 100:
         return [problem.gap(noisy_cma(problem, calls, seed, machines)) for calls in budgets]
     gaps = gaps_of_rival(method, problem, max(budgets), seed, machines)
@@ -145,7 +145,8 @@ def main() -> None:
         first = np.array([problem.gap(problem.x0) for problem in problems])
         for calls, gaps in zip(budgets, found.T, strict=True):
             score = 100 * np.mean(gaps[:, None] <= TARGETS)
-            cells = [method, flags.get("nodes", 1), suite, parameters, calls, instance, f"{score:.1f}"]
+            name = "hosts" if "hosts" in flags else method
+            cells = [name, flags.get("hosts", flags.get("nodes", 1)), suite, parameters, calls, instance, f"{score:.1f}"]
             print(*cells, np.sum(gaps > first), " ".join(f"{gap:.1g}" for gap in gaps), sep=",", flush=True)
 
 

@@ -45,6 +45,8 @@ pub struct Emulation {
     pub standstill: Option<Duration>,
     /// Whether the node sends no gradients. It still votes, and passes messages on.
     pub abstains: bool,
+    /// Whether the node measures its model after each height.
+    pub is_traced: bool,
     /// A sentence for the page, about the faults that the graph tolerates.
     pub tolerance: Option<String>,
 }

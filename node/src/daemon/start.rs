@@ -89,7 +89,9 @@ impl Daemon {
         let (progress, watcher) = watch::channel(ProgressUpdate::default());
         let directory = storage.directory.as_deref();
         let class_names = training.dataset.class_names.clone();
-        let history = reporting.history.map(|files| History::new(files, training.dataset));
+        let history = reporting
+            .history
+            .map(|files| History::new(files, training.dataset, emulation.is_traced));
         let names = Names::new(directory, &keys, connections.name)
             .with_graph(emulation.names, manifest.graph.clone());
 

@@ -4,10 +4,11 @@ use std::collections::BTreeSet;
 use std::path::Path;
 
 use anyhow::{Context, Result};
+use rumormill::data::{decode, unpack};
 use rumormill::run::manifest::{self, Rates};
-use rumormill_topology::Topology;
 use rumormill_topology::format::{Format, parse};
 use rumormill_topology::rate::{RateScheme, exchanges_per_gradient, probabilities};
+use rumormill_topology::{Attributes, Topology, TopologyBuilder};
 
 /// Maximum length of a graph file. It is the limit of the parser.
 const FILE_LEN_MAX: u64 = rumormill_topology::format::CONTENT_LEN_MAX as u64;
@@ -38,6 +39,25 @@ impl Graph {
         let edges = topology.edge_count() as f64;
         let shares = shares.into_iter().map(|share| share * edges).collect();
         Ok(Graph { topology, rates, shares })
+    }
+
+    /// The graph of a run on separate hosts.
+    pub(crate) fn of_hosts(graph: &manifest::Graph) -> Result<Graph> {
+        let mut builder = TopologyBuilder::new();
+        for name in &graph.names {
+            builder.add_node(name)?;
+        }
+        for &(a, b, share) in &graph.edges {
+            let attributes = Attributes { rate: Some(share.into()), ..Attributes::default() };
+            builder.add_edge(a.into(), b.into(), attributes)?;
+        }
+        let (topology, _) = builder.finish()?;
+        let rates = match graph.rates {
+            Rates::Uniform => RateScheme::Uniform,
+            Rates::File => RateScheme::File,
+            Rates::Optimal => RateScheme::Optimal,
+        };
+        Ok(Graph { rates, ..Graph::new(topology, RateScheme::File)? })
     }
 
     /// The exchanges per second on an average edge, if the file's rates count.
@@ -101,7 +121,9 @@ pub(crate) fn read(path: &Path, format: Option<Format>) -> Result<Topology> {
             path.display()
         );
     }
-    let bytes = std::fs::read(path).with_context(name)?;
+    let in_file = |problem| anyhow::anyhow!("topology {}: {problem}", path.display());
+    let mut bytes = std::fs::read(path).with_context(name)?;
+    let mut file_name = path.to_string_lossy().into_owned();
     anyhow::ensure!(
         !(bytes.starts_with(b"\x93NUMPY")
             || path.extension().is_some_and(|suffix| suffix == "npz")),
@@ -109,9 +131,12 @@ pub(crate) fn read(path: &Path, format: Option<Format>) -> Result<Topology> {
          numpy.savetxt(\"graph.txt\", numpy.argwhere(numpy.triu(matrix, 1)), fmt=\"%d\")",
         path.display()
     );
-    let text = rumormill::data::decode(&bytes)
-        .map_err(|problem| anyhow::anyhow!("topology {}: {problem}", path.display()))?;
-    let format = format.or_else(|| Format::from_path_suffix(&path.to_string_lossy()));
+    if let Some((inner, unpacked)) = unpack(&bytes, FILE_LEN_MAX).map_err(in_file)? {
+        file_name = inner.unwrap_or_else(|| path.with_extension("").to_string_lossy().into());
+        bytes = unpacked;
+    }
+    let text = decode(&bytes).map_err(in_file)?;
+    let format = format.or_else(|| Format::from_path_suffix(&file_name));
     let parsed = parse(&text, format).with_context(|| format!("topology {}", path.display()))?;
     for warning in &parsed.warnings {
         say!("warning: {}: {warning}", path.display());

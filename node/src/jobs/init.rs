@@ -6,7 +6,6 @@ use std::sync::Arc;
 use anyhow::{Context, Result};
 use rumormill::base::time::Time;
 use rumormill::consensus::roster::FOUNDERS_MAX;
-use rumormill::data::listed;
 use rumormill::data::shard::Shards;
 use rumormill::run::manifest::{Admission, Manifest};
 use rumormill_supervisor::Found;
@@ -222,7 +221,7 @@ pub(crate) fn init(args: &InitArgs) -> Result<u8> {
         Some(graph) => say!(
             "copy {out} to the other hosts, and start `rumormill node --run {out} --as NAME` once for each of {}; one of these \
              nodes must run here, where the key is",
-            listed(graph.names.iter().cloned())
+            crate::console::node_names(&graph.names)
         ),
         None if members == 1 => say!("start your node with `rumormill node --run {out}`"),
         None => say!(

@@ -4,7 +4,6 @@ use std::collections::BTreeSet;
 use std::path::Path;
 
 use anyhow::Result;
-use rumormill::data::listed;
 use rumormill::protocol::Protocol;
 use rumormill::run::manifest::Graph;
 
@@ -16,7 +15,7 @@ use crate::storage::identity::name_of;
 /// The place of the host that the user has named with this `flag`.
 pub(crate) fn place_named(graph: &Graph, flag: &str, name: &str) -> Result<usize> {
     graph.names.iter().position(|known| known == name).ok_or_else(|| {
-        let names = listed(graph.names.iter().cloned());
+        let names = crate::console::node_names(&graph.names);
         usage(format!("{flag} {name}: the run's graph has no such node; its names are {names}"))
     })
 }

@@ -210,7 +210,7 @@ impl Settings {
 
     /// The name of the run's distributed hash table, if the node uses it.
     pub(crate) fn kad_name(&self, run: &Manifest) -> Option<String> {
-        (self.part.kad && !self.discovery.only_peers && !run.is_private())
+        (self.part.kad && !self.discovery.only_peers && !run.is_private() && run.graph.is_none())
             .then(|| run.run_id().short())
     }
 

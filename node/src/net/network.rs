@@ -304,6 +304,25 @@ impl Network {
         self.swarm.behaviour_mut().limits.remove_peer_id(&peer);
     }
 
+    /// Stops redialing a peer, also if the user has named it, and closes the connection unless a
+    /// relayed one may need it. A node that relays leaves that to the other end, which knows.
+    pub fn release(&mut self, peer: PeerId) {
+        let leads_through = |address: &Multiaddr| {
+            let mut steps = address.iter().zip(address.iter().skip(1));
+            steps.any(|steps| steps == (Protocol::P2p(peer), Protocol::P2pCircuit))
+        };
+        let dialed = self.connections.values().filter_map(|connection| connection.dialed.as_ref());
+        let is_relay = self.swarm.listeners().chain(dialed).any(leads_through);
+        if is_relay || self.relays.is_named(&peer) {
+            return;
+        }
+        self.redial.unwant(&DialTarget::Peer(peer));
+        self.swarm.behaviour_mut().limits.remove_peer_id(&peer);
+        if self.relayed_for.is_empty() {
+            self.disconnect(peer);
+        }
+    }
+
     /// Sends a request to a connected peer. `Response` reports the answer or the failure.
     pub fn request(&mut self, peer: PeerId, bytes: Vec<u8>) -> RequestId {
         let id = RequestId(self.next_request);

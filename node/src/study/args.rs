@@ -3,8 +3,9 @@
 use std::path::PathBuf;
 
 use anyhow::Result;
+use clap::builder::Resettable;
 use clap::parser::ValueSource;
-use clap::{Arg, ArgMatches, Args, Command, FromArgMatches};
+use clap::{Arg, ArgAction, ArgMatches, Args, Command, FromArgMatches};
 use rumormill::data::shard::Shards;
 
 use super::outage::Span;
@@ -26,6 +27,10 @@ const KEPT_DEFAULTS: [&str; 5] = ["method", "rates", "seed", "seeds", "max_cost"
 const ROW_MS_MIN: f64 = 0.001;
 const ROW_MS_MAX: f64 = 10_000.0;
 
+/// The range of a budget of exchanges, and of a link's speed.
+const RATE_MIN: f64 = 0.001;
+const RATE_MAX: f64 = 1e6;
+
 /// The papers' attacks, those that adapt to the defense, and two on the protocol.
 const USUAL_ATTACKS: [&str; 13] = [
     "sign-flip",
@@ -45,7 +50,8 @@ const USUAL_ATTACKS: [&str; 13] = [
 
 /// Find out whether a network withstands faulty nodes. It runs clean, with the liars abstaining,
 /// attacked, and attacked without a defense, and ends with a verdict. Without --faulty, it searches
-/// for the fewest liars that break the run
+/// for the fewest liars that break the run. With several graphs, rates or sizes, it compares their
+/// time and traffic instead
 #[derive(Clone, Debug, Args)]
 pub(crate) struct StudyArgs {
     // It is read first, while the matches still have all flags.
@@ -96,6 +102,20 @@ pub(crate) struct StudyArgs {
     /// The most that an attack may cost, in percent of what the clean run has learned
     #[arg(long, value_name = "PERCENT", default_value_t = 5.0)]
     pub max_cost: f64,
+    /// The exchanges per second on all edges together, so that each graph has the same budget
+    #[arg(long, value_name = "RATE", conflicts_with_all = ["edge_rate", "exchanges_per_round"])]
+    pub exchanges_per_second: Option<f64>,
+    /// The megabits per second that a simulated node can send [default: no limit]
+    #[arg(long, value_name = "MBIT", conflicts_with = "real")]
+    pub link_mbit: Option<f64>,
+    /// The score up to which a comparison counts time and traffic, in percent if it is an accuracy
+    /// [default: 95 % of what the median run learns]
+    #[arg(long, value_name = "SCORE", allow_negative_numbers = true)]
+    pub target: Option<f64>,
+    /// Run nothing, and make the tables and the report from the data directories of a graph's hosts.
+    /// Those of several runs are compared
+    #[arg(long, value_name = "DIR", num_args = 1..)]
+    pub hosts: Vec<PathBuf>,
     #[command(flatten)]
     pub python: Interpreter,
     /// The folder into which `rumormill.study` has written its functions as Python files
@@ -131,6 +151,23 @@ impl StudyArgs {
                         ""
                     }
                 ),
+            )?;
+        }
+        refuse_if(
+            self.target.is_some_and(|score| !score.is_finite()),
+            "--target must be a number",
+        )?;
+        if !self.hosts.is_empty() {
+            return self.check_hosts();
+        }
+        let rates = [
+            ("--exchanges-per-second", self.exchanges_per_second),
+            ("--link-mbit", self.link_mbit),
+        ];
+        for (name, rate) in rates {
+            refuse_if(
+                rate.is_some_and(|rate| !(RATE_MIN..=RATE_MAX).contains(&rate)),
+                format!("{name} must be from {RATE_MIN} to {RATE_MAX}"),
             )?;
         }
         refuse_if(
@@ -178,6 +215,22 @@ impl StudyArgs {
         self.local.check_rates()
     }
 
+    /// Refuses the flags that describe a run, since the hosts have made theirs.
+    fn check_hosts(&self) -> Result<()> {
+        const FOR_HOSTS: [&str; 5] = ["hosts", "out", "target", "json", "force"];
+        for flag in all_flags().iter().filter(|flag| !FOR_HOSTS.contains(&flag.get_id().as_str())) {
+            let source = self.local.given.value_source(flag.get_id().as_str());
+            let name = flag.get_long().unwrap_or_default();
+            refuse_if(
+                source == Some(ValueSource::CommandLine),
+                format!(
+                    "--{name} is not for --hosts, which reads runs that were made; leave it out"
+                ),
+            )?;
+        }
+        Ok(())
+    }
+
     /// Where the Python file of an attack or a rule is.
     pub(super) fn path_of(&self, name: &str) -> PathBuf {
         let written = self.functions.as_ref().map(|folder| folder.join(name));
@@ -200,7 +253,8 @@ impl StudyArgs {
 
     /// The flags that decide the results, except for those that name the graph.
     pub(super) fn deciding_flags(&self) -> Vec<String> {
-        const OTHERS: [&str; 12] = [
+        const OTHERS: [&str; 13] = [
+            "hosts",
             "force",
             "functions",
             "program_timeout",
@@ -243,12 +297,31 @@ impl StudyArgs {
 }
 
 /// The flags of `local`, with the defaults of a study.
-#[derive(Clone, Debug, derive_more::Deref)]
+#[derive(Clone, Debug, derive_more::Deref, derive_more::DerefMut)]
 pub(crate) struct LocalFlags {
     #[deref]
+    #[deref_mut]
     args: LocalArgs,
     /// The whole command line.
     given: ArgMatches,
+}
+
+impl LocalFlags {
+    /// All different values of a flag that takes a list here. [`LocalArgs`] has only the first.
+    pub(super) fn all<T: Clone + PartialEq + Send + Sync + 'static>(&self, id: &str) -> Vec<T> {
+        let mut all = Vec::new();
+        for value in self.given.get_many::<T>(id).into_iter().flatten() {
+            if !all.contains(value) {
+                all.push(value.clone());
+            }
+        }
+        all
+    }
+}
+
+/// A flag that can be repeated, and takes values with commas between them.
+fn listed(flag: Arg, help: &'static str) -> Arg {
+    flag.action(ArgAction::Append).value_delimiter(',').help(help)
 }
 
 impl Args for LocalFlags {
@@ -256,14 +329,18 @@ impl Args for LocalFlags {
         LocalArgs::augment_args(command).mut_args(|flag| match flag.get_id().as_str() {
             _ if is_local_only(&flag) => flag.hide(true),
             "method" => flag.default_value("spsa").help("Training method: spsa, subspace or sparse"),
-            "rates" => flag
+            "topology" => flag
+                .action(ArgAction::Append)
+                .help("Graph from a file: petgraph JSON, edge list, …; repeat it to compare graphs"),
+            "family" => listed(flag, "Graphs to compare, or one: complete, ring, line, star, grid, … [default: ring]")
+                .conflicts_with(Resettable::Reset),
+            "rates" => listed(flag, "Rates of the edges to compare, or one: optimal (after DADAO), uniform, or file")
                 .default_value("optimal")
-                .hide_default_value(false)
-                .help("Rates of the edges: optimal (after DADAO), uniform, or file"),
+                .hide_default_value(false),
             "rounds" => flag.default_value("200").help("Length of each run, in gradients per node"),
             "seconds" => flag.help("With --row-ms: the simulated length of each run"),
             "seed" => flag.default_value("1").help("The first seed. It also draws a random graph"),
-            "nodes" => flag.help("Number of nodes [default: 8, or those of --topology]"),
+            "nodes" => listed(flag, "Numbers of nodes to compare, or one [default: 8, or those of --topology]"),
             "timeout" => flag.help("Stop after this number of seconds, and keep the finished runs"),
             "selection" => flag.help(
                 "Aggregation rule: nna (MoNNA), mean, median, trimmed-mean, krum, geometric-median, trust or stack \

@@ -19,6 +19,7 @@ use crate::verdict::outcome::Outcome;
 
 const SETTINGS: &str = "settings.json";
 const GRAPH: &str = "graph.json";
+const GRAPHS: &str = "graphs";
 
 /// The finished runs with their curves, one on each line: during the study, and after its end.
 const JOURNAL: &str = "unfinished.jsonl";
@@ -33,6 +34,9 @@ pub(super) struct Settings {
     pub(super) inputs: Vec<String>,
     /// The graph as petgraph's JSON.
     pub(super) graph: String,
+    /// In a comparison, the name and the JSON of each graph.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub(super) graphs: Vec<(String, String)>,
     /// The source of each attack in Python, by its path.
     pub(super) attacks: BTreeMap<String, String>,
     /// The hashes of the files of `--program`, and of the modules that they import.
@@ -47,13 +51,21 @@ pub(super) struct Settings {
 type Hashes = BTreeMap<String, String>;
 
 impl Settings {
+    /// The path of each graph's copy within the folder, and its text.
+    fn graph_files(&self) -> Vec<(String, &str)> {
+        if self.graphs.is_empty() {
+            return vec![(GRAPH.into(), &self.graph)];
+        }
+        self.graphs.iter().map(|(name, text)| (format!("{GRAPHS}/{name}.json"), &**text)).collect()
+    }
+
     /// In what an `earlier` study is another one. A mistake in an attack or a rule ends its study,
     /// and the user then corrects the file. So these count only if that study `is_complete`.
     fn difference(&self, earlier: &Settings, is_complete: bool) -> Option<&'static str> {
         let differences = [
             (self.version != earlier.version, "another version of rumormill"),
             (self.flags != earlier.flags, "other flags"),
-            (self.graph != earlier.graph, "another graph"),
+            (self.graph_files() != earlier.graph_files(), "another graph"),
             (self.model != earlier.model, "another source of the model"),
             (self.inputs != earlier.inputs, "other data or first weights"),
             (
@@ -80,7 +92,9 @@ fn is_result(name: &str) -> bool {
     let stem = stem.trim_end_matches(|letter: char| letter == '-' || letter.is_ascii_digit());
     matches!(
         (stem, suffix),
-        ("report", "html") | ("runs" | "curves", "csv") | ("graph" | "curves" | "attacks", "svg")
+        ("report", "html")
+            | ("runs" | "curves", "csv")
+            | ("graph" | "curves" | "attacks" | "time" | "bytes", "svg")
     )
 }
 
@@ -139,8 +153,10 @@ impl Folder {
         for run in &results {
             journal += &(serde_json::to_string(&run)? + "\n");
         }
-        let mut words = ["rumormill", "study", "--topology"].map(String::from).to_vec();
-        words.push(path.join(GRAPH).display().to_string());
+        let mut words = ["rumormill", "study"].map(String::from).to_vec();
+        for (name, _) in settings.graph_files() {
+            words.extend(["--topology".into(), path.join(name).display().to_string()]);
+        }
         words.extend(settings.flags.iter().cloned());
         let mut command = crate::system::join(&words).unwrap_or_else(|| words.join(" "));
         if words.windows(2).any(|pair| pair == ["--program", "-"]) {
@@ -157,12 +173,25 @@ impl Folder {
         }
         folder.write(JOURNAL, journal)?;
         folder.write(SETTINGS, serde_json::to_vec_pretty(settings)?)?;
-        // The command that repeats the study reads this file.
-        if !folder.path.join(GRAPH).exists() {
-            folder.write(GRAPH, &settings.graph)?;
+        if !settings.graphs.is_empty() {
+            fs::create_dir_all(folder.path.join(GRAPHS))?;
+        }
+        // The command that repeats the study reads these files.
+        for (name, text) in settings.graph_files() {
+            if !folder.path.join(&name).exists() {
+                folder.write(&name, text)?;
+            }
         }
         folder.write("command.txt", format!("{}\n", folder.command))?;
         Ok((folder, results))
+    }
+
+    /// Says so if the study goes on from these `results`.
+    pub(super) fn tell_earlier_runs(&self, results: &Results) {
+        if !results.is_empty() {
+            let path = self.path.display();
+            say!("going on with the study in {path}; finished runs: {}", results.len());
+        }
     }
 
     /// The report, a table or a plot. The user may have edited it since an earlier study.

@@ -1,45 +1,37 @@
 //! The course of a study: it checks its input, runs trials until none is missing, and reports.
 
-use std::io::IsTerminal;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use std::time::Duration;
 
 use anyhow::Result;
-use indicatif::{ProgressBar, ProgressStyle};
-use parking_lot::Mutex;
 use rumormill::base::time::Time;
 use rumormill_supervisor::Found;
-use rumormill_topology::Topology;
 use serde_json::json;
 
 use super::answer::Answer;
-use super::args::StudyArgs;
+use super::batch::{Batches, Task};
 use super::design::{Design, Question};
 use super::folder::Folder;
-use super::pool::parallel;
+use super::networks::Network;
 use super::runner::Runner;
 use super::setup::{description, design, settings};
-use super::trial::{Kind, Results, Trial};
-use super::{report, table};
-use crate::description::roles::briefly;
+use super::trial::{Results, Variant};
+use super::{comparison, report, table};
 use crate::driver::{Command, Preparation, Remote};
 use crate::launch::running::run_together;
-use crate::prepare::prepared::cores;
 use crate::script::Session;
 use crate::verdict::criterion::Grade;
-use crate::verdict::outcome::End;
 
 /// The exit codes of a study that was stopped, and of `--check` if the defense does not hold.
 const STOPPED: u8 = 5;
 const DOES_NOT_HOLD: u8 = 6;
 
 /// A study as the job of a supervisor, which stops it for a signal or `--timeout`.
-pub(crate) struct Study(Arc<Runner>);
+pub(crate) struct Study(Arc<[Runner]>);
 
 impl Study {
-    pub(crate) fn new(args: StudyArgs, topology: Topology) -> Result<Study> {
-        Ok(Study(Arc::new(Runner::new(args, topology)?)))
+    pub(crate) fn new(networks: Vec<Network>) -> Result<Study> {
+        Ok(Study(Runner::all(networks)?.into()))
     }
 }
 
@@ -53,12 +45,21 @@ impl Command for Study {
     }
 
     fn run_node(&mut self, _: &[Arc<Session>], remote: &Remote) -> Result<u8> {
-        let runner = Arc::clone(&self.0);
-        let design = design(&runner)?;
-        let flag = Arc::clone(&runner.stop);
+        let runners = Arc::clone(&self.0);
+        for note in runners[0].first_plan(Variant::default())?.prepared.notes() {
+            say!("{note}");
+        }
+        let designs = runners.iter().map(design).collect::<Result<Vec<_>>>()?;
+        let flag = Arc::clone(&runners[0].stop);
         let stop = move |_| flag.store(true, Ordering::Relaxed);
-        let work =
-            async move { tokio::task::spawn_blocking(move || conduct(&runner, &design)).await? };
+        let study = move || match &runners[..] {
+            [runner] => conduct(runner, &designs[0]),
+            all => {
+                let is_finished = comparison::trials::conduct(all, &designs)?;
+                Ok(if is_finished { 0 } else { STOPPED })
+            }
+        };
+        let work = async move { tokio::task::spawn_blocking(study).await? };
         Ok(crate::daemon::runtime()?.block_on(run_together(std::iter::once(work), stop, remote))?
             [0])
     }
@@ -73,13 +74,7 @@ fn conduct(runner: &Runner, design: &Design) -> Result<u8> {
     if let [variant] = design.variants[..] {
         say!("{}", runner.ingredients(variant)?);
     }
-    if !results.is_empty() {
-        say!(
-            "going on with the study in {}; finished runs: {}",
-            folder.path.display(),
-            results.len()
-        );
-    }
+    folder.tell_earlier_runs(&results);
     let ran = run_trials(runner, design, &folder, &mut results);
     let is_finished = design.missing(&results).is_empty();
     let answers =
@@ -139,73 +134,18 @@ fn run_trials(
     folder: &Folder,
     results: &mut Results,
 ) -> Result<()> {
-    // Real nodes use all cores already.
-    let threads = if runner.args.real { 1 } else { cores() };
-    let mut done = 0;
+    let measure = design.criterion.scale.measure;
+    let mut batches = Batches { folder, results, measure, done: 0 };
     for stage in 1.. {
-        let missing = design.missing(results);
+        let missing = design.missing(batches.results);
         if missing.is_empty() || runner.is_stopped() {
             break;
         }
         if let Question::Search(_) = design.question {
             say!("stage {stage} of the search; runs in it: {}", missing.len());
         }
-        let bar = progress_bar(missing.len())?;
-        let results = Mutex::new(&mut *results);
-        let run = |trial: &Trial| {
-            let Some(outcome) = runner.run(trial)? else { return anyhow::Ok(()) };
-            let mut results = results.lock();
-            folder.note(&trial.key(), &outcome)?;
-            bar.inc(1);
-            if bar.is_hidden() {
-                let result = match outcome.end {
-                    End::Finished => design.criterion.scale.measure.text(outcome.score),
-                    end => end.to_string(),
-                };
-                let what = format!(
-                    "{} {}",
-                    trial.kind.name(!trial.liars.is_empty()),
-                    briefly(&design.topology, &trial.liars)
-                );
-                say!(
-                    "run {} of {} ({}, seed {}{}): {result}",
-                    done + bar.position(),
-                    done + missing.len() as u64,
-                    what.trim_end(),
-                    trial.seed,
-                    variant_words(runner, trial)
-                );
-            }
-            results.insert(trial.key(), outcome);
-            Ok(())
-        };
-        parallel(threads, &missing, |trial| {
-            run(trial).inspect_err(|_| runner.stop.store(true, Ordering::Relaxed))
-        })?;
-        done += bar.position();
+        let task = |trial| Task { runner, trial, network: String::new() };
+        batches.run(&missing.into_iter().map(task).collect::<Vec<_>>())?;
     }
     Ok(())
-}
-
-/// What tells a trial from those of the other variants.
-fn variant_words(runner: &Runner, trial: &Trial) -> String {
-    let StudyArgs { rules, dirichlet, .. } = &runner.args;
-    let mut words = String::new();
-    if rules.len() > 1 && trial.kind != Kind::Undefended {
-        words += &format!(", rule {}", rules[trial.variant.rule]);
-    }
-    if dirichlet.len() > 1 {
-        words += &format!(", {}", dirichlet[trial.variant.shards]);
-    }
-    words
-}
-
-fn progress_bar(runs: usize) -> Result<ProgressBar> {
-    if !std::io::stderr().is_terminal() {
-        return Ok(ProgressBar::hidden());
-    }
-    let style = ProgressStyle::with_template("{bar:32} {pos} of {len} runs  {elapsed}")?;
-    let bar = ProgressBar::new(runs as u64).with_style(style);
-    bar.enable_steady_tick(Duration::from_millis(500));
-    Ok(bar)
 }

@@ -13,10 +13,11 @@ use crate::daemon::report::measure::Measure;
 use crate::verdict::criterion::Grade;
 use crate::verdict::figures::{self, Cell, Series};
 
-const HEAD: &str = include_str!("report.html");
+/// The beginning of a report, up to its heading.
+pub(super) const HEAD: &str = include_str!("report.html");
 
 /// The names and contents of files.
-type Files = Vec<(String, Vec<u8>)>;
+pub(super) type Files = Vec<(String, Vec<u8>)>;
 
 /// The plots of one variant.
 struct Plots<'a> {
@@ -41,7 +42,8 @@ pub(super) fn files(
     command: &str,
 ) -> Result<Files> {
     let mut files = Files::new();
-    let mut page = format!("{HEAD}<p class=note>{}</p>\n", escape(setting));
+    let mut page = format!("{HEAD}<h1>Does this network withstand faulty nodes?</h1>\n");
+    writeln!(page, "<p class=note>{}</p>", escape(setting))?;
     for answer @ Answer { grade, reason, .. } in answers {
         let variant = escape(&answer.variant_note(design));
         writeln!(
@@ -115,7 +117,11 @@ fn main_case(
         suffix = plots.suffix.clone(),
         ingredients = escape(&answer.ingredients),
         graph = plots.keep("graph", "svg", svg_with_faults(&design.topology, &faulty)),
-        curves = plots.keep("curves", "svg", figures::curves(&series, measure)?),
+        curves = plots.keep(
+            "curves",
+            "svg",
+            figures::curves(&series, measure, figures::Axis::Rounds, None)?
+        ),
         measure = design.criterion.scale.name(),
     ))
 }

@@ -14,6 +14,7 @@ use rumormill::spsa::size::RoundPlan;
 use rumormill_topology::Topology;
 
 use super::args::StudyArgs;
+use super::networks::Network;
 use super::outage::Outage;
 use super::python::PythonRule;
 use super::rule::StudyRule;
@@ -32,6 +33,8 @@ use crate::verdict::outcome::{End, Outcome};
 /// What distinguishes plans before they get their faults.
 #[derive(Clone, Copy, PartialEq, Eq)]
 struct PlanKey {
+    /// The place of the runner among those of its study.
+    network: usize,
     variant: Variant,
     seed: u64,
 }
@@ -42,8 +45,11 @@ type PlanSlot = Arc<Mutex<Option<LocalPlan>>>;
 /// Each plan has a copy of the data, so only this number of them is kept. Trials come by seed.
 const PLANS_MAX: usize = 4;
 
-/// Runs the trials of a study, on any thread.
+/// Runs a study's trials on one network, on any thread.
 pub(super) struct Runner {
+    /// The name of its graph.
+    pub(super) name: String,
+    place: usize,
     pub(super) args: StudyArgs,
     pub(super) topology: Topology,
     pub(super) outages: Vec<Outage>,
@@ -51,13 +57,20 @@ pub(super) struct Runner {
     pub(super) stop: Arc<AtomicBool>,
     /// Making a plan reads the data and searches a learning rate, so trials share them. The last
     /// one was used last.
-    plans: Mutex<VecDeque<(PlanKey, PlanSlot)>>,
+    plans: Arc<Mutex<VecDeque<(PlanKey, PlanSlot)>>>,
 }
 
 impl Runner {
-    pub(super) fn new(args: StudyArgs, topology: Topology) -> Result<Runner> {
-        let outages = Outage::all(&args.crash, &args.split, &topology).map_err(usage)?;
-        Ok(Runner { args, topology, outages, stop: Arc::default(), plans: Mutex::default() })
+    /// A runner for each network. They stop together.
+    pub(super) fn all(networks: Vec<Network>) -> Result<Vec<Runner>> {
+        let stop = Arc::default();
+        let plans = Arc::default();
+        let runner = |(place, Network { name, args, topology })| {
+            let outages = Outage::all(&args.crash, &args.split, &topology).map_err(usage)?;
+            let stop = Arc::clone(&stop);
+            Ok(Runner { name, place, args, topology, outages, stop, plans: Arc::clone(&plans) })
+        };
+        networks.into_iter().enumerate().map(runner).collect()
     }
 
     pub(super) fn is_stopped(&self) -> bool {
@@ -70,7 +83,7 @@ impl Runner {
 
     /// The clean plan of a variant, with the first seed.
     pub(super) fn first_plan(&self, variant: Variant) -> Result<LocalPlan> {
-        self.plan(PlanKey { variant, seed: self.args.local.run.seed() })
+        self.plan(variant, self.args.local.run.seed())
     }
 
     /// The aggregation rule of a variant.
@@ -109,16 +122,16 @@ impl Runner {
         slot
     }
 
-    fn plan(&self, key: PlanKey) -> Result<LocalPlan> {
-        let slot = self.slot(key);
+    fn plan(&self, variant: Variant, seed: u64) -> Result<LocalPlan> {
+        let slot = self.slot(PlanKey { network: self.place, variant, seed });
         let mut slot = slot.lock();
         match &*slot {
             Some(plan) => Ok(plan.clone()),
-            None => Ok(slot.insert(self.make_plan(key)?).clone()),
+            None => Ok(slot.insert(self.make_plan(variant, seed)?).clone()),
         }
     }
 
-    fn make_plan(&self, PlanKey { variant, seed }: PlanKey) -> Result<LocalPlan> {
+    fn make_plan(&self, variant: Variant, seed: u64) -> Result<LocalPlan> {
         let mut run = with_earlier_model(&self.args.local.run);
         run.seed = Some(seed);
         run.shards = self.shards(variant);
@@ -140,6 +153,7 @@ impl Runner {
         let id = |node| if self.args.real { real::id(seed, node) } else { simulated::id(node) };
         let founders = Founders::Members((0..self.topology.node_count()).map(id).collect());
         let mut plan = LocalPlan::new(&args, &self.topology, founders)?;
+        plan.is_traced = true;
         let manifest = &mut plan.prepared.manifest;
         refuse_if(
             self.args.row_ms.is_some() && manifest.costly().is_none(),
@@ -158,7 +172,7 @@ impl Runner {
             return Ok(None);
         }
         let Trial { variant, seed, kind, .. } = *trial;
-        let mut plan = self.plan(PlanKey { variant, seed })?;
+        let mut plan = self.plan(variant, seed)?;
         plan.liars.clone_from(&trial.liars);
         plan.abstaining.clone_from(&trial.abstaining);
         let manifest = &mut plan.prepared.manifest;
@@ -172,9 +186,11 @@ impl Runner {
             functions.iter().find_map(|function| function.failure()).or_else(of_model)
         };
         let is_over = || self.is_stopped() || failure().is_some();
-        let outcome = match self.args.real {
-            true => real::run(&plan, &is_over)?,
-            false => simulated::run_with_outages(&plan, &self.outages, &is_over)?,
+        let outcome = if self.args.real {
+            real::run(&plan, &is_over)?
+        } else {
+            let upload = self.args.link_mbit.map(|mbit| mbit * 1e6 / 8.0);
+            simulated::run_with(&plan, &self.outages, upload, &is_over)?
         };
         if self.is_stopped() {
             return Ok(None);

@@ -64,9 +64,6 @@ pub(super) fn design(runner: &Runner) -> Result<Design> {
         plan.liars.clone_from(liars);
         plan.tolerance().warn();
     }
-    for note in plan.prepared.notes() {
-        say!("{note}");
-    }
     let scale = Scale::new(&plan.prepared, &plan.prepared.evaluate_base(Split::Test)?);
     Ok(Design {
         question,
@@ -148,6 +145,7 @@ pub(super) fn settings(runner: &Runner, design: &Design) -> Result<Settings> {
         flags: runner.args.deciding_flags(),
         inputs,
         graph: write_with_labels(&design.topology),
+        graphs: Vec::new(),
         attacks,
         model: model_sources(runner),
         functions,
@@ -172,10 +170,22 @@ fn model_sources(Runner { args, .. }: &Runner) -> BTreeMap<String, String> {
 
 /// The graph, the task and the seeds, in one line.
 pub(super) fn description(runner: &Runner) -> Result<String> {
-    let Runner { args, topology, .. } = runner;
-    let manifest = runner.first_plan(Variant::default())?.prepared.manifest;
+    let topology = &runner.topology;
     let outages = runner.outages.iter().map(|outage| outage.statement(topology));
     let troubles = links::statement(topology).into_iter().chain(outages);
+    let troubles: String = troubles.map(|trouble| format!("; {trouble}")).collect();
+    let task = task(runner)?;
+    Ok(format!(
+        "{} nodes, {} edges; {task}{troubles}",
+        topology.node_count(),
+        topology.edge_count()
+    ))
+}
+
+/// The task, the seeds and the limits of the links.
+pub(super) fn task(runner: &Runner) -> Result<String> {
+    let Runner { args, topology, .. } = runner;
+    let manifest = runner.first_plan(Variant::default())?.prepared.manifest;
     let plan = RoundPlan::new(&manifest, topology.node_count(), None);
     let length = match (args.row_ms, manifest.time_limit_s(), plan) {
         (Some(row_ms), Some(limit_s), Some(plan)) => format!(
@@ -187,14 +197,13 @@ pub(super) fn description(runner: &Runner) -> Result<String> {
         ),
         _ => format!("{} gradients per node", args.local.run.rounds.unwrap_or(manifest.rounds)),
     };
-    Ok(format!(
-        "{} nodes, {} edges; {}; {length}; {} {}; {}{}",
-        topology.node_count(),
-        topology.edge_count(),
+    let mut parts = vec![
         subject(&manifest.model, &manifest.data),
-        args.seeds,
-        if args.seeds == 1 { "seed" } else { "seeds" },
-        if args.real { "real sockets" } else { "simulated network" },
-        String::from_iter(troubles.map(|trouble| format!("; {trouble}")))
-    ))
+        length,
+        format!("{} {}", args.seeds, if args.seeds == 1 { "seed" } else { "seeds" }),
+        if args.real { "real sockets" } else { "simulated network" }.into(),
+    ];
+    parts.extend(args.exchanges_per_second.map(|rate| format!("{rate} exchanges per second")));
+    parts.extend(args.link_mbit.map(|mbit| format!("{mbit} Mbit/s for each node")));
+    Ok(parts.join("; "))
 }

@@ -1,5 +1,6 @@
 //! Runs a plan of `local` in the simulator. The protocol and the learners are the daemon's own.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -27,6 +28,7 @@ use crate::jobs::local::links::standstill_limit;
 use crate::jobs::local::plan::LocalPlan;
 use crate::prepare::lab::Lab;
 use crate::verdict::outcome::{End, Outcome, worst};
+use crate::verdict::spent::Spent;
 
 /// A simulated network with real models.
 pub type Network = Simulation<ModelTrainer>;
@@ -54,12 +56,14 @@ pub fn id(node: usize) -> NodeId {
 /// # Errors
 /// Those of [`network`].
 pub fn run(plan: &LocalPlan, is_stopped: &dyn Fn() -> bool) -> Result<Outcome> {
-    run_with_outages(plan, &[], is_stopped)
+    run_with(plan, &[], None, is_stopped)
 }
 
-pub(super) fn run_with_outages(
+/// Runs a plan with these `outages`. Each node can `upload` this number of bytes per second.
+pub(super) fn run_with(
     plan: &LocalPlan,
     outages: &[Outage],
+    upload: Option<f64>,
     is_stopped: &dyn Fn() -> bool,
 ) -> Result<Outcome> {
     let manifest = &plan.prepared.manifest;
@@ -68,8 +72,14 @@ pub(super) fn run_with_outages(
         _ => STEP_S * f64::from(manifest.local_steps()),
     };
     let limit = standstill_limit(&plan.args, &plan.topology, round_s, STANDSTILL_S);
-    // A node that returns reads its log.
-    let mut network = network_with(plan, |network| network.keeps_logs = !outages.is_empty())?;
+    let mut network = network_with(plan, |network| {
+        // A node that returns reads its log.
+        network.keeps_logs = !outages.is_empty();
+        let links = &mut network.links;
+        for link in links.edges.values_mut().chain([&mut links.model]) {
+            link.upload = upload.unwrap_or(link.upload);
+        }
+    })?;
     Ok(follow(&mut network, &plan.honest(), Schedule::new(outages), limit, is_stopped))
 }
 
@@ -204,7 +214,9 @@ fn follow(
     };
     let mut standstills = Vec::from_iter(network.nodes.iter().map(|_| Standstill::new(limit)));
     let mut observer = Observer::default();
-    let mut curve = vec![(0, score(network, honest[0]))];
+    let mut curve = vec![(0_u64, score(network, honest[0]))];
+    let mut spent = vec![Spent::default()];
+    let mut meter = Meter::default();
     let usual_slice = if network.manifest.spsa.is_some() { SPSA_SLICE } else { SLICE };
     let slice = usual_slice.max(network.nodes[0].row_time.unwrap_or_default());
     let mut until = Time::ZERO;
@@ -243,9 +255,11 @@ fn follow(
             all = all.min(network.manifest.planned_rounds());
         }
         let stride = all.div_ceil(CURVE_POINTS);
-        if !goes_on || rounds >= curve[curve.len() - 1].0 + stride {
+        if !goes_on || rounds >= (curve[curve.len() - 1].0 + 1).next_multiple_of(stride.max(1)) {
             curve.pop_if(|(last, _)| *last == rounds);
+            spent.truncate(curve.len());
             curve.push((rounds, score(network, first)));
+            spent.push(meter.read(network, until));
         }
         if !goes_on {
             let score = worst(up.iter().map(|&node| score(network, node)));
@@ -254,10 +268,35 @@ fn follow(
                 rounds,
                 score,
                 curve,
+                spent,
                 members: observer.treatments(witness),
             };
         }
         outages.advance(network, rounds, all);
+    }
+}
+
+/// Adds up what the nodes have spent. A node that returns from a crash counts from zero.
+#[derive(Default)]
+struct Meter {
+    /// What each node has counted at the last reading.
+    counted: BTreeMap<usize, u64>,
+    exchanges: u64,
+}
+
+impl Meter {
+    fn read(&mut self, network: &Network, now: Time) -> Spent {
+        for (index, node) in network.nodes.iter().enumerate() {
+            let counted = node.protocol.as_ref().map_or(0, |protocol| protocol.stats().exchanges);
+            let before = self.counted.insert(index, counted).unwrap_or(0);
+            self.exchanges += counted.checked_sub(before).unwrap_or(counted);
+        }
+        let nodes = network.nodes.len() as f64;
+        Spent {
+            seconds: now.as_secs_f64(),
+            bytes: network.links.bytes as f64 / nodes,
+            exchanges: self.exchanges as f64 / nodes,
+        }
     }
 }
 

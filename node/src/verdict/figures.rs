@@ -5,12 +5,59 @@ use plotters::prelude::*;
 use plotters::style::text_anchor::{HPos, Pos, VPos};
 
 use super::outcome::Outcome;
+use super::spent::{Spent, value_at};
 use crate::daemon::report::measure::Measure;
 
 pub(crate) const GRAY: RGBColor = RGBColor(90, 100, 115);
 pub(crate) const GREEN: RGBColor = RGBColor(0, 158, 115);
 pub(crate) const BLUE: RGBColor = RGBColor(0, 114, 178);
 pub(crate) const RED: RGBColor = RGBColor(213, 94, 0);
+
+/// Colors that stay apart with weak color vision (Okabe and Ito 2008).
+pub(crate) const COLORS: [RGBColor; 8] = [
+    BLUE,
+    RED,
+    GREEN,
+    RGBColor(204, 121, 167),
+    RGBColor(230, 159, 0),
+    RGBColor(86, 180, 233),
+    GRAY,
+    RGBColor(0, 0, 0),
+];
+
+/// The number of steps in which a curve is drawn.
+const STEPS: u32 = 64;
+
+/// What the scores of a plot are drawn over.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Axis {
+    Rounds,
+    Seconds,
+    Bytes,
+}
+
+impl Axis {
+    fn title(self) -> &'static str {
+        match self {
+            Axis::Rounds => "round",
+            Axis::Seconds => "seconds",
+            Axis::Bytes => "MB that a node has sent",
+        }
+    }
+
+    /// A run's scores, each with its place on this axis.
+    fn curve(self, run: &Outcome) -> Vec<(f64, f64)> {
+        let point = |(index, &(round, score)): (usize, &(u64, f64))| {
+            let spent = run.spent.get(index).copied().unwrap_or_default();
+            match self {
+                Axis::Rounds => (round as f64, score),
+                Axis::Seconds => (spent.seconds, score),
+                Axis::Bytes => (spent.bytes / 1e6, score),
+            }
+        };
+        run.curve.iter().enumerate().map(point).collect()
+    }
+}
 
 const FONT: (&str, i32) = ("sans-serif", 17);
 
@@ -21,50 +68,43 @@ pub(crate) struct Series<'a> {
     pub(crate) runs: Vec<&'a Outcome>,
 }
 
-/// The scores of a series at one round.
+/// The scores of a series at one place of an axis.
 struct Spread {
-    round: f64,
+    at: f64,
     low: f64,
     mean: f64,
     high: f64,
 }
 
-/// A curve's score at a round, between its points. After its end, the last score stays.
-fn score_at(curve: &[(u64, f64)], round: f64) -> Option<f64> {
-    let after = curve.partition_point(|(at, _)| *at as f64 <= round);
-    let &(from, before) = curve.get(after.saturating_sub(1))?;
-    Some(match curve.get(after) {
-        Some(&(to, next)) if to > from => {
-            before + (next - before) * (round - from as f64) / (to - from) as f64
-        }
-        _ => before,
-    })
-}
-
 impl Series<'_> {
-    fn spreads(&self) -> Vec<Spread> {
-        const POINTS: u32 = 64;
-        let last = self.runs.iter().map(|run| run.rounds).max().unwrap_or(0) as f64;
-        let spread = |point: u32| {
-            let round = last * f64::from(point) / f64::from(POINTS);
-            let scores =
-                Vec::from_iter(self.runs.iter().filter_map(|run| score_at(&run.curve, round)));
+    fn spreads(&self, axis: Axis) -> Vec<Spread> {
+        let curves: Vec<_> = self.runs.iter().map(|run| axis.curve(run)).collect();
+        let last = curves.iter().flatten().map(|(at, _)| *at).fold(0.0, f64::max);
+        let spread = |step: u32| {
+            let at = last * f64::from(step) / f64::from(STEPS);
+            let scores: Vec<f64> = curves.iter().filter_map(|curve| value_at(curve, at)).collect();
             Some(Spread {
-                round,
+                at,
                 low: scores.iter().copied().reduce(f64::min)?,
                 mean: scores.iter().sum::<f64>() / scores.len() as f64,
                 high: scores.iter().copied().reduce(f64::max)?,
             })
         };
-        (0..=POINTS).filter_map(spread).collect()
+        (0..=STEPS).filter_map(spread).collect()
     }
 }
 
-/// Draws each series' mean score by round, with a band from its worst seed to its best. The first
-/// series is the reference, which sets the axis.
-pub(crate) fn curves(series: &[Series<'_>], measure: Measure) -> Result<String> {
-    let spreads = Vec::from_iter(series.iter().map(Series::spreads));
-    let last = spreads.iter().flatten().map(|spread| spread.round).fold(1.0, f64::max);
+/// Draws each series' mean score, with a band from its worst seed to its best. The first series is
+/// the reference, which sets the range of scores. A `target` score is a dashed line.
+pub(crate) fn curves(
+    series: &[Series<'_>],
+    measure: Measure,
+    axis: Axis,
+    target: Option<f64>,
+) -> Result<String> {
+    const WIDTH: i32 = 680;
+    let spreads: Vec<_> = series.iter().map(|series| series.spreads(axis)).collect();
+    let last = spreads.iter().flatten().map(|spread| spread.at).fold(1e-3, f64::max);
     let (low, high) = match measure {
         Measure::Accuracy | Measure::Determination => (0.0, 1.0),
         _ => {
@@ -80,35 +120,49 @@ pub(crate) fn curves(series: &[Series<'_>], measure: Measure) -> Result<String> 
         Measure::Loss | Measure::TrainingLoss | Measure::Value => "negative loss".into(),
         _ => format!("held-out {}", measure.name()),
     };
-    let mut svg = String::new();
-    let area = SVGBackend::with_string(&mut svg, (680, 430)).into_drawing_area();
-    area.fill(&WHITE)?;
-    // The legend has a line of its own, so it covers no curve.
+    // The legend has lines of its own, so it covers no curve.
+    let mut places = Vec::new();
     let mut left = 16;
-    for &Series { name, color, .. } in series {
-        area.draw(&PathElement::new([(left, 20), (left + 20, 20)], color.stroke_width(3)))?;
+    let mut top = 20;
+    for Series { name, .. } in series {
+        let width = 52 + 8 * name.chars().count() as i32;
+        if left > 16 && left + width > WIDTH + 16 {
+            (left, top) = (16, top + 22);
+        }
+        places.push((left, top));
+        left += width;
+    }
+    let mut svg = String::new();
+    let size = (WIDTH as u32, 410 + top as u32);
+    let area = SVGBackend::with_string(&mut svg, size).into_drawing_area();
+    area.fill(&WHITE)?;
+    for (&Series { name, color, .. }, (left, top)) in series.iter().zip(places) {
+        area.draw(&PathElement::new([(left, top), (left + 20, top)], color.stroke_width(3)))?;
         let style = TextStyle::from(FONT).pos(Pos::new(HPos::Left, VPos::Center));
-        area.draw_text(name, &style, (left + 26, 20))?;
-        left += 52 + 8 * name.chars().count() as i32;
+        area.draw_text(name, &style, (left + 26, top))?;
     }
     let mut chart = ChartBuilder::on(&area)
         .margin(16)
-        .margin_top(46)
+        .margin_top(top + 26)
         .x_label_area_size(44)
         .y_label_area_size(56)
         .build_cartesian_2d(0.0..last, low..high)?;
     chart
         .configure_mesh()
-        .x_desc("round")
+        .x_desc(axis.title())
         .y_desc(title)
-        .x_label_formatter(&|round| format!("{round:.0}"))
+        .x_label_formatter(&|at| ((at * 1e6).round() / 1e6).to_string())
         .label_style(FONT)
         .max_light_lines(0)
         .bold_line_style(BLACK.mix(0.08))
         .draw()?;
+    if let Some(target) = target.filter(|target| (low..high).contains(target)) {
+        let line = [(0.0, target), (last, target)];
+        chart.draw_series(DashedLineSeries::new(line, 6, 4, GRAY.stroke_width(1)))?;
+    }
     for (&Series { color, .. }, spreads) in series.iter().zip(&spreads) {
         let line = |score: fn(&Spread) -> f64| {
-            spreads.iter().map(move |spread| (spread.round, score(spread).clamp(low, high)))
+            spreads.iter().map(move |spread| (spread.at, score(spread).clamp(low, high)))
         };
         let band =
             Vec::from_iter(line(|spread| spread.low).chain(line(|spread| spread.high).rev()));
@@ -120,13 +174,24 @@ pub(crate) fn curves(series: &[Series<'_>], measure: Measure) -> Result<String> 
     Ok(svg)
 }
 
-/// The points that [`curves`] draws, as CSV.
+/// The points that [`curves`] draws by round, with what the runs have spent in the mean, as CSV.
 pub(crate) fn curves_csv(series: &[Series<'_>]) -> Result<String> {
     let mut table = csv::Writer::from_writer(Vec::new());
-    table.write_record(["run", "round", "mean", "worst", "best"])?;
+    table.write_record([
+        "run",
+        "round",
+        "mean",
+        "worst",
+        "best",
+        "seconds",
+        "bytes",
+        "exchanges",
+    ])?;
     for own in series {
-        for Spread { round, low, mean, high } in own.spreads() {
-            table.serialize((own.name, round, mean, low, high))?;
+        for Spread { at, low, mean, high } in own.spreads(Axis::Rounds) {
+            let spent: Vec<Spent> = own.runs.iter().map(|run| run.spent_at(at)).collect();
+            let Spent { seconds, bytes, exchanges } = Spent::mean(&spent).rounded();
+            table.serialize((own.name, at, mean, low, high, seconds, bytes, exchanges))?;
         }
     }
     Ok(String::from_utf8(table.into_inner()?)?)
@@ -187,17 +252,4 @@ pub fn heat_map(title: &str, columns: &[String], cells: &[Cell]) -> Result<Strin
     area.present()?;
     drop(area);
     Ok(svg)
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_curve_is_linear_between_its_points_and_flat_beyond_them() {
-        let curve = [(2, 0.25), (6, 0.75), (8, 0.5), (8, 1.0)];
-        let scores = [0.0, 4.0, 8.0, 9.0].map(|round| score_at(&curve, round).unwrap());
-        assert_eq!(scores, [0.25, 0.5, 1.0, 1.0]);
-        assert_eq!(score_at(&[], 1.0), None);
-    }
 }

@@ -6,4 +6,5 @@
 pub(crate) mod criterion;
 pub mod figures;
 pub mod outcome;
+pub mod spent;
 pub(crate) mod tolerance;

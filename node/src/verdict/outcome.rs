@@ -3,6 +3,8 @@
 use rumormill_topology::Topology;
 use serde::{Deserialize, Serialize};
 
+use super::spent::{self, Spent, value_at};
+use crate::daemon::report::point::Point;
 use crate::daemon::report::summary::NodeSummary;
 use crate::daemon::report::treatment::{FailedTest, Treatment};
 use crate::description::roles::{Liars, NAMED_MAX, label};
@@ -42,6 +44,9 @@ pub struct Outcome {
     pub score: f64,
     /// Rounds, each with the score of the first honest node.
     pub curve: Vec<(u64, f64)>,
+    /// What the run has spent by each point of that curve.
+    #[serde(default)]
+    pub spent: Vec<Spent>,
     /// How the defense has treated each node, as the first honest one has seen it.
     pub members: Vec<Treatment>,
 }
@@ -70,20 +75,70 @@ impl Outcome {
         } else {
             End::Finished
         };
-        // A black box has only a loss.
-        let curve = first.curve.iter().map(|point| {
-            (
-                point.step,
-                worst([if point.accuracy.is_nan() { -point.loss } else { point.accuracy }]),
-            )
-        });
+        let curves: Vec<&[Point]> = lines.iter().map(|line| &line.curve[..]).collect();
         Outcome {
             end,
             rounds: first.round,
             score: worst(honest.iter().map(|line| line.accuracy)),
-            curve: curve.collect(),
             members: first.treatments.clone(),
+            ..Outcome::of_curves(&first.curve, &curves)
         }
+    }
+
+    /// The result that the points of real nodes show. The scores are those of the `first` one.
+    pub(crate) fn of_curves(first: &[Point], all: &[&[Point]]) -> Outcome {
+        let mut curve = Vec::new();
+        let mut rounds = 0;
+        for point in first {
+            // A black box has only a loss.
+            let score = if point.accuracy.is_nan() { -point.loss } else { point.accuracy };
+            rounds = rounds.max(point.step);
+            curve.push((rounds, worst([score])));
+        }
+        Outcome {
+            end: if first.iter().any(|point| point.finished) {
+                End::Finished
+            } else {
+                End::Stopped
+            },
+            rounds,
+            score: curve.last().map_or(NO_SCORE, |(_, score)| *score),
+            curve,
+            spent: spent::of_nodes(first, all),
+            members: Vec::new(),
+        }
+    }
+
+    /// Its score after this number of rounds, between the points of its curve.
+    pub(crate) fn score_at(&self, round: f64) -> Option<f64> {
+        let scores: Vec<_> = self.curve.iter().map(|&(at, score)| (at as f64, score)).collect();
+        value_at(&scores, round)
+    }
+
+    /// What it has spent by then.
+    pub(crate) fn spent_at(&self, round: f64) -> Spent {
+        let at = |part: fn(&Spent) -> f64| {
+            let rounds = self.curve.iter().map(|(round, _)| *round as f64);
+            let curve: Vec<_> = rounds.zip(self.spent.iter().map(part)).collect();
+            value_at(&curve, round).unwrap_or(0.0)
+        };
+        Spent {
+            seconds: at(|spent| spent.seconds),
+            bytes: at(|spent| spent.bytes),
+            exchanges: at(|spent| spent.exchanges),
+        }
+    }
+
+    /// What it has spent when its score first reaches the `target`. `None` if it ends below that.
+    pub(crate) fn spent_until(&self, target: f64) -> Option<Spent> {
+        if self.end != End::Finished || self.score < target {
+            return None;
+        }
+        let after = self.curve.iter().position(|(_, score)| *score >= target)?;
+        let (to, reached) = self.curve[after];
+        let (from, before) = self.curve[after.saturating_sub(1)];
+        let part = if after == 0 { 0.0 } else { (target - before) / (reached - before) };
+        Some(self.spent_at(from as f64 + part * (to - from) as f64))
     }
 
     /// What has gone wrong, whatever the score is.

@@ -111,7 +111,12 @@ pub fn parameters(bytes: &[u8]) -> Result<Parameters, String> {
     for row in &rows {
         let parameter = match reader.parameter(row) {
             Ok(parameter) => parameter,
-            Err(_) if found.is_empty() && is_header(&first) && roles.column(Role::Choices).is_none() && is_header(row) => {
+            Err(_)
+                if found.is_empty()
+                    && is_header(&first)
+                    && roles.column(Role::Choices).is_none()
+                    && is_header(row) =>
+            {
                 let problem = "has no number, like a second header or a row of units; leave one header above the parameters";
                 return Err(in_line(row, problem.into()));
             }

@@ -17,6 +17,9 @@
 //!   edges may use only these names.
 //! - A file with a header line such as `source,target,weight` is read as a table. Other words in a header cannot be
 //!   told from an edge, so they only get a warning.
+//! - If SNAP's header says `# Directed graph`, each edge must be listed both ways.
+
+use std::collections::BTreeSet;
 
 use super::adjacency::lines;
 use super::edge_table;
@@ -44,7 +47,10 @@ pub(super) fn read(source: &Source<'_>) -> Result<Parsed, ParseError> {
 /// Reads the list. `separator` alone separates the parts, if it is given.
 fn read_with(source: &Source<'_>, separator: Option<char>) -> Result<Parsed, ParseError> {
     let mut builder = TopologyBuilder::new();
-    let (mut counted, mut begins_with_edge) = (false, false);
+    let header = SnapHeader::of(source.content);
+    let mut arcs = BTreeSet::new();
+    let mut counted = false;
+    let mut begins_with_edge = false;
     for (offset, text) in lines(source.content) {
         let mut line = Line { source, rest: text.trim_end(), offset, separator };
         let Some(first) = line.name()? else { continue };
@@ -75,13 +81,50 @@ fn read_with(source: &Source<'_>, separator: Option<char>) -> Result<Parsed, Par
         let (attributes, weight) = line.attributes(&mut builder)?;
         builder.add_edge(a, b, attributes).map_err(|error| source.refuse(first.offset, error))?;
         builder.weights.note(a, b, weight);
+        if header.directed.is_some() {
+            arcs.insert((a, b));
+        }
+    }
+    if let Some(offset) = header.directed
+        && arcs.iter().any(|&(a, b)| !arcs.contains(&(b, a)))
+    {
+        return Err(source.directed(offset));
     }
     let mut parsed = source.finish(builder)?;
+    let found = parsed.topology.node_count();
+    if let Some(declared) = header.nodes.filter(|declared| *declared > found) {
+        parsed.warnings.push(Warning::UnlistedNodes { declared, found });
+    }
     if begins_with_edge && may_be_header(&parsed.topology) {
         let [a, b] = [0, 1].map(|i| parsed.topology.name(i).to_owned());
         parsed.warnings.push(Warning::PossibleHeader { a, b });
     }
     Ok(parsed)
+}
+
+/// What the first comments say in the files of SNAP, the Stanford Network Analysis Project.
+#[derive(Default)]
+struct SnapHeader {
+    /// The offset of the line that gives the edges a direction.
+    directed: Option<usize>,
+    nodes: Option<usize>,
+}
+
+impl SnapHeader {
+    fn of(content: &str) -> SnapHeader {
+        let mut header = SnapHeader::default();
+        for (offset, line) in lines(content) {
+            let Some(comment) = line.strip_prefix('#').map(str::trim_start) else { break };
+            // SNAP also begins its undirected graphs so, and then speaks of unordered pairs.
+            if comment.starts_with("Directed graph") && !comment.contains("unordered pair") {
+                header.directed = Some(offset);
+            }
+            if let Some(rest) = comment.strip_prefix("Nodes:") {
+                header.nodes = rest.split_whitespace().next().and_then(|count| count.parse().ok());
+            }
+        }
+        header
+    }
 }
 
 /// Whether the first two nodes are named by words, and are joined to each other but not to the rest.
@@ -314,6 +357,18 @@ mod tests {
 
     fn read(content: &str) -> Result<Parsed, ParseError> {
         parse(content, Some(Format::EdgeList))
+    }
+
+    #[test]
+    fn the_header_of_snap_names_directions_and_nodes_without_edges() {
+        let parse = |text: &str| crate::format::parse(text, None);
+        let directed = "# Directed graph: a.txt\n# Nodes: 3 Edges: 2\n0\t1\n1\t2\n";
+        assert!(matches!(parse(directed), Err(ParseError::Directed { .. })));
+        assert_eq!(parse(&format!("{directed}1\t0\n2\t1\n")).unwrap().topology.edge_count(), 2);
+        let pairs = "graph (each unordered pair of nodes is saved once):";
+        let undirected = directed.replace("graph:", pairs).replace("Nodes: 3", "Nodes: 4");
+        let warnings = parse(&undirected).unwrap().warnings;
+        assert_eq!(warnings, [Warning::UnlistedNodes { declared: 4, found: 3 }]);
     }
 
     #[test]

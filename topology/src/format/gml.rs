@@ -20,7 +20,7 @@ use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::{ParseError, Parsed, Source};
-use crate::graph::{Attributes, NODES_MAX, TopologyBuilder, TopologyError, Weights};
+use crate::graph::{Attributes, NODES_MAX, TopologyBuilder, TopologyError, Warning, Weights};
 
 /// Whether a few plain keys and `graph [` begin the text.
 pub(super) fn detect(content: &str) -> bool {
@@ -54,14 +54,24 @@ pub(super) fn read(source: &Source<'_>) -> Result<Parsed, ParseError> {
         ));
         Ok(())
     })?;
-    let labels: BTreeSet<_> =
-        nodes.iter().filter_map(|(_, _, label)| label.as_ref()).filter(|l| !l.is_empty()).collect();
-    let has_labels = labels.len() == nodes.len();
+    let mut labels = BTreeSet::new();
+    let unnamed = nodes.iter().find(|(_, _, label)| {
+        let label = label.as_deref().unwrap_or_default().trim();
+        label.is_empty() || !labels.insert(label)
+    });
 
     let mut builder = TopologyBuilder::new();
+    if let Some((_, id, _)) = unnamed
+        && nodes.iter().any(|(_, _, label)| label.is_some())
+    {
+        builder.warnings.push(Warning::LabelsIgnored { node: id.to_string() });
+    }
     let mut places = BTreeMap::new();
     for (offset, id, label) in &nodes {
-        let name = label.as_ref().filter(|_| has_labels).unwrap_or(id);
+        let name = match label {
+            Some(label) if unnamed.is_none() => label.trim(),
+            _ => id,
+        };
         builder
             .labels
             .extend(label.as_ref().map(|label| (builder.node_count(), label.to_string())));
@@ -374,7 +384,15 @@ graph [
     #[test]
     fn nodes_are_named_by_their_ids_if_labels_repeat() {
         let text = NETWORKX.replace("carol", "bob & co");
-        assert_eq!(parse(&text, None).unwrap().topology.names(), ["0", "7", "2"]);
+        let parsed = parse(&text, None).unwrap();
+        assert_eq!(parsed.topology.names(), ["0", "7", "2"]);
+        assert!(parsed.warnings.contains(&Warning::LabelsIgnored { node: "2".into() }));
+    }
+
+    #[test]
+    fn blanks_around_a_label_are_no_part_of_its_name() {
+        let parsed = parse(&NETWORKX.replace("carol", "  carol "), None).unwrap();
+        assert_eq!((parsed.topology.name(2), parsed.topology.label(2)), ("carol", Some("carol")));
     }
 
     #[test]
@@ -382,7 +400,7 @@ graph [
         let text = "graph [ edge [ source 1 target 2 weight 3 ] node [ id 1 ] node [ id 2 ] ]";
         let parsed = parse(text, None).unwrap();
         assert_eq!(parsed.topology.edges()[0].rate, Some(3.0));
-        assert_eq!(parsed.warnings, [crate::graph::Warning::NumbersReadAsRates]);
+        assert_eq!(parsed.warnings, [Warning::NumbersReadAsRates]);
     }
 
     #[test]

@@ -68,6 +68,11 @@ pub(super) fn refuse(content: &str) -> Option<ParseError> {
         (name, help)
     } else if let Some(found) = of_xml(content) {
         found
+    } else if content.strip_prefix('[').is_some_and(|rest| rest.trim_start().starts_with('[')) {
+        (
+            "a JSON list of lists, such as NEBULA's adjacency matrix",
+            "write each inner list as a line of a .csv file, without brackets",
+        )
     } else if is_dimacs(content) {
         ("a DIMACS file", "keep only the two nodes of each edge, which makes an edge list")
     } else if is_lgl(content) {

@@ -212,7 +212,7 @@ impl TopologyBuilder {
     pub(crate) fn name_by(&mut self, labels: &[String]) {
         assert_eq!(labels.len(), self.names.len());
         let mut named = Self::new();
-        match labels.iter().position(|label| named.add_node(label).is_err()) {
+        match labels.iter().position(|label| named.add_node(label.trim()).is_err()) {
             None => (self.names, self.indices) = (named.names, named.indices),
             Some(i) => {
                 self.warnings.push(Warning::LabelsIgnored { node: self.names[i].clone() });
@@ -247,6 +247,9 @@ impl TopologyBuilder {
             return Err(TopologyError::Empty);
         }
         self.take_weights_as_rates();
+        for label in self.labels.values_mut() {
+            *label = label.trim().to_owned();
+        }
         let merged = self.merged.map(|Merged { first: (a, b), count }| Warning::MergedEdges {
             count,
             a: self.names[a].clone(),

@@ -86,6 +86,21 @@ impl Topology {
         Topology { graph, edges, labels: self.labels.clone() }
     }
 
+    /// The same graph with a rate for each edge, in the order of [`Topology::edges`].
+    ///
+    /// # Panics
+    ///
+    /// If an edge has no rate that is finite and positive.
+    pub fn with_rates(&self, rates: &[f64]) -> Topology {
+        let mut rated = self.clone();
+        for (index, attributes) in rated.graph.edge_weights_mut().enumerate() {
+            assert!(rates[index] > 0.0 && rates[index].is_finite());
+            attributes.rate = Some(rates[index]);
+            rated.edges[index].rate = Some(rates[index]);
+        }
+        rated
+    }
+
     /// The edges, sorted by `(a, b)` with `a < b`.
     pub fn edges(&self) -> &[Edge] {
         &self.edges

@@ -70,6 +70,16 @@ pub enum Warning {
         /// The first node whose label is repeated or cannot be a name.
         node: String,
     },
+    /// The header of an edge list counts more nodes than its edges name.
+    #[error(
+        "the header counts {declared} nodes, but only {found} have an edge; the others are left out"
+    )]
+    UnlistedNodes {
+        /// The number in the header.
+        declared: usize,
+        /// The number of nodes that were read.
+        found: usize,
+    },
     /// The first line of an edge list joins two nodes that have no other edge. It may be a header.
     #[error(
         "the first line was read as an edge, but {a:?} and {b:?} occur nowhere else; if it is a header, begin it with #"

@@ -175,6 +175,8 @@ def study(
     `faulty` says who attacks how, as in `(2, attack)` or `[("@a", attack), (1, "alie")]`. Without it, the study tries
     each of the `attacks`. An attack is a function `attack(honest)`, and a rule is `aggregate(values)`. Both can also be
     the name of a built-in one, or a Python file. Each run has its own copy of a function, in another process.
+
+    With a list for `topology`, `family`, `nodes` or `rates`, it compares the time and the traffic of these networks.
     """
     server = Server(model, loss, rows, evaluate, test_rows, labels, keeps_result=False)
     return _study_model(server, faulty, attacks, rules, flags)

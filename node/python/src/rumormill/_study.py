@@ -24,8 +24,8 @@ Choice = str | os.PathLike[str] | Callable[..., Any]
 class Study:
     """What `study` has found."""
 
-    grade: str
-    """The worst verdict of all rules and shards: "holds", "unclear" or "fails"."""
+    grade: str | None
+    """The worst verdict of all rules and shards: "holds", "unclear" or "fails". A comparison of networks has none."""
     verdicts: list[dict[str, Any]] = field(repr=False)
     """For each rule and shards: its `rule`, `shards`, `grade`, `reason`, `scores` and `cases`."""
     runs: list[dict[str, Any]] = field(repr=False)
@@ -34,6 +34,10 @@ class Study:
     """False after an interrupt. The same call then goes on."""
     folder: str
     """Where `report.html` is."""
+    conclusion: str | None = None
+    """In a comparison of networks: which was quickest and cheapest, and whether the seeds can tell."""
+    networks: list[dict[str, Any]] = field(default_factory=list, repr=False)
+    """For each network of a comparison and each case: its `graph`, `nodes`, `rates`, `case`, `score` and `to_target`."""
 
 
 class Files:
@@ -111,7 +115,7 @@ def listed(choices: Any) -> list[Choice]:
 
 
 def cell(name: str, text: str) -> Any:
-    if name not in ("attack", "faulty_nodes"):
+    if name not in ("attack", "faulty_nodes", "graph"):
         with suppress(ValueError):
             return json.loads(text)
     return text
@@ -134,4 +138,5 @@ def study(server: Server, faulty: Any, attacks: Any, rules: Any, flags: dict[str
     # A study that is interrupted at once has no table.
     with suppress(FileNotFoundError), open(os.path.join(result["folder"], "runs.csv"), encoding="utf-8") as table:
         runs = [{name: cell(name, text) for name, text in row.items()} for row in csv.DictReader(table)]
-    return Study(result["grade"], result["variants"], runs, result["finished"], result["folder"])
+    compared = {name: result[name] for name in ("conclusion", "networks") if name in result}
+    return Study(result.get("grade"), result.get("variants", []), runs, result["finished"], result["folder"], **compared)

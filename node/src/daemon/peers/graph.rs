@@ -1,19 +1,32 @@
 //! A node whose run has a graph: with whom it has links, and what it says if hosts are missing.
 //!
-//! Until the run starts, a node has links with all that it finds, so that the founders hear of each other. Afterwards, members
-//! have links only along the graph's edges. Other connections stay, for addresses and signs of life.
+//! Until the run starts, a node has links with all that it finds, so that the founders hear of each
+//! other. Afterwards, members have links only along the graph's edges. A few other connections
+//! [stay](is_kept), for addresses and signs of life.
 
 use std::collections::BTreeSet;
 
 use rumormill::base::id::NodeId;
-use rumormill::data::listed;
 use rumormill::protocol::Protocol;
 use rumormill::run::manifest::{Graph, Vacancies};
+
+use crate::console::node_names;
+
+/// The most connections that a member keeps with other members than its neighbors.
+const SPARES_MAX: usize = 8;
 
 /// Whether this node and another one have an edge in the graph of their run.
 pub(super) fn has_edge(protocol: &Protocol, node: &NodeId) -> bool {
     let graph = protocol.manifest().graph.as_ref();
     graph.is_some_and(|graph| graph.share(&protocol.id(), node).is_some())
+}
+
+/// Whether this node keeps a connection with another one once its run has started. Besides its
+/// neighbors, these are the members whose places are near its own, so both ends agree.
+pub(super) fn is_kept(protocol: &Protocol, node: &NodeId) -> bool {
+    let Some(graph) = &protocol.manifest().graph else { return true };
+    let apart = graph.place_of(&protocol.id()).abs_diff(graph.place_of(node));
+    may_link(protocol, node) || apart.min(graph.names.len() - apart) <= SPARES_MAX / 2
 }
 
 /// Whether frames may pass between this node and another one. A node that is no member has to learn that.
@@ -31,7 +44,7 @@ pub(crate) fn taken_name(protocol: &Protocol) -> Option<String> {
 }
 
 fn names(graph: &Graph, places: &[usize]) -> String {
-    listed(places.iter().map(|place| graph.names[*place].clone()))
+    node_names(places.iter().map(|place| &graph.names[*place]))
 }
 
 /// Why a run does not start, unless each of its graph's places has one node.
@@ -50,7 +63,7 @@ pub(crate) fn vacancies_text(
         parts.push(format!(
             "the run waits for {}: start each with its name, as in `--as {}` for `rumormill node` or `rumormill join`",
             names(graph, free),
-            graph.names[*first]
+            names(graph, &[*first])
         ));
     }
     (!parts.is_empty()).then(|| parts.join("; "))

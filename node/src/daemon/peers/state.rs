@@ -14,7 +14,8 @@ use crate::daemon::peers::address_book::AddressBook;
 use crate::daemon::peers::budget::{self, Budget};
 use crate::daemon::peers::door::Door;
 use crate::daemon::peers::friends;
-use crate::daemon::peers::graph::has_edge;
+use crate::daemon::peers::graph::{has_edge, is_kept};
+use crate::daemon::peers::hosts::Hosts;
 use crate::daemon::peers::postponed::Postponed;
 use crate::daemon::peers::revocations::Revocations;
 use crate::daemon::sync::DiskResult;
@@ -89,11 +90,12 @@ pub(crate) struct Peers {
     /// Nodes of other runs whose links are still open, and when these links are closed.
     pub(crate) refused: BTreeMap<NodeId, Instant>,
     /// Peers that were found and then dialed.
-    sought: BTreeSet<PeerId>,
+    pub(super) sought: BTreeSet<PeerId>,
     /// The sought peers whose last dial has failed. Meanwhile, the node looks for others.
     pub(super) unanswering: BTreeSet<PeerId>,
     /// Last addresses of the run's nodes; `None` without a data directory.
     pub(crate) book: Option<AddressBook>,
+    pub(super) hosts: Hosts,
     seek_at: Instant,
     /// Why peers cannot be reached, as the user was told since their last connection. A reason is told once.
     pub(super) unreachable: BTreeSet<(String, String)>,
@@ -119,6 +121,7 @@ impl Peers {
     pub(crate) fn new(neighbors: Peering, door: Door, directory: Option<&Path>) -> Peers {
         Peers {
             book: directory.map(AddressBook::read),
+            hosts: Hosts::default(),
             seek_at: Instant::now(),
             unreachable: BTreeSet::new(),
             told_no_hole: None,
@@ -181,18 +184,27 @@ impl Peers {
         self.sought.difference(&self.unanswering).count()
     }
 
+    /// Whether this node would dial a peer, if it opens `target` connections besides its edges.
+    fn has_place_for(&self, protocol: &Protocol, peer: PeerId, target: usize) -> bool {
+        let Some(node) = node_of(peer) else { return self.sought_len() < target };
+        let is_welcome = !self.is_settled() || is_kept(protocol, &node);
+        has_edge(protocol, &node) || (is_welcome && self.sought_len() < target)
+    }
+
     /// Looks for peers at their last addresses, while the node has too few.
     pub(crate) fn seek_again(&mut self, protocol: &Protocol, network: &mut Network) {
         let Peering::Found { target, .. } = self.neighbors else { return };
         if Instant::now() < self.seek_at {
             return;
         }
-        let lacks_edges = self.lacks_edges(protocol);
-        self.seek_at = Instant::now() + if lacks_edges { SEEK_EDGES_EVERY } else { SEEK_EVERY };
+        self.release_hosts(protocol, network);
+        let is_beginning = protocol.certified() == 0 && self.lacks_hosts(protocol);
+        let is_urgent = is_beginning || self.lacks_edges(protocol);
+        self.seek_at = Instant::now() + if is_urgent { SEEK_EDGES_EVERY } else { SEEK_EVERY };
         self.ask_addresses(protocol, network, target);
         let Some(book) = &self.book else { return };
         for (peer, addresses) in book.peers() {
-            if self.sought_len() >= target && !is_along_edge(protocol, *peer) {
+            if !self.has_place_for(protocol, *peer, target) {
                 continue;
             }
             let is_free = !network.is_banned(*peer) && !network.is_connected(*peer);
@@ -349,8 +361,7 @@ impl Peers {
         if is_other || network.is_banned(peer) || self.sought.contains(&peer) {
             return;
         }
-        let has_place = self.sought_len() < target || is_along_edge(protocol, peer);
-        if has_place && self.sought.len() < OTHERS_MAX {
+        if self.has_place_for(protocol, peer, target) && self.sought.len() < OTHERS_MAX {
             debug!(%peer, "found a peer");
             self.sought.insert(peer);
             network.want(peer, addresses);
@@ -501,10 +512,6 @@ impl Peers {
     pub(crate) fn seeks_more(&self) -> bool {
         matches!(self.neighbors, Peering::Found { target, .. } if self.links.len() < target)
     }
-}
-
-fn is_along_edge(protocol: &Protocol, peer: PeerId) -> bool {
-    node_of(peer).is_some_and(|node| has_edge(protocol, &node))
 }
 
 /// The neighbors of a node.

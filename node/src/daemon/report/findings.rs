@@ -132,13 +132,22 @@ fn sentence(
 /// The members that the run's last lines name.
 pub(super) fn lines(protocol: &Protocol, names: &Names) -> Vec<FindingLine> {
     let state = protocol.state();
+    let credits = state.credits(protocol.manifest());
     let line = |(origin, member): (Origin, &NodeId)| {
         let attended @ MemberAttendance { judged, flagged, .. } = state.attendance_of(origin);
         let finding = attended.named()?;
-        let [judged, flagged] = [judged, flagged].map(|heights| rounds(protocol, heights));
-        // The table of members counts single records, so its number may differ a little.
-        let about = if protocol.manifest().rounds_per_height > 1 { "about " } else { "" };
-        let when = format!("in {about}{flagged} of its {judged} rounds");
+        let [judged, mut flagged] = [judged, flagged].map(|heights| rounds(protocol, heights));
+        let when = match credits.get(origin.index()) {
+            // The page and the table of members have this number, too.
+            Some(credit) if finding.leaves_out() && credit.left_out > 0 => {
+                flagged = credit.left_out;
+                format!("in {flagged} of its {} rounds", judged.max(flagged))
+            }
+            _ if protocol.manifest().rounds_per_height > 1 => {
+                format!("in about {flagged} of its {judged} rounds")
+            }
+            _ => format!("in {flagged} of its {judged} rounds"),
+        };
         let text = match Cause::of(state, origin) {
             Some(cause) => {
                 format!("{} is left out {when}: {}", names.label(member), cause.reason())
@@ -147,7 +156,7 @@ pub(super) fn lines(protocol: &Protocol, names: &Names) -> Vec<FindingLine> {
         };
         Some(FindingLine {
             node: name_of(member),
-            rounds: judged,
+            rounds: judged.max(flagged),
             flagged,
             left_out: finding.leaves_out(),
             text,

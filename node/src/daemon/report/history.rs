@@ -1,5 +1,6 @@
 //! The training history: loss and accuracy over time. The node measures them now and then while it trains.
 
+use std::collections::VecDeque;
 use std::io::Write;
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -13,6 +14,7 @@ use tracing::warn;
 
 use crate::daemon::compute::trainer::{Quality, Trainer};
 use crate::daemon::report::classes::ClassReport;
+use crate::daemon::report::left_out;
 use crate::daemon::report::measure::Measure;
 use crate::daemon::report::point::Point;
 use crate::daemon::report::tensorboard;
@@ -21,6 +23,9 @@ use crate::storage::disk::Disk;
 
 /// Minimum time between two measurements.
 const PAUSE: Duration = Duration::from_secs(1);
+
+/// That time at the host of a graph.
+const GRAPH_PAUSE: Duration = Duration::from_millis(200);
 
 /// A measurement may take one part in this number of the trainer's time: at first, and once there are some points.
 const FIRST_SHARE: u32 = 12;
@@ -35,6 +40,9 @@ const DENSITY: u32 = 500;
 
 /// Maximum number of points that are kept. With more, every second one is dropped.
 const POINTS_MAX: usize = 256;
+
+/// That number with a point for each height.
+const TRACED_MAX: usize = 16_384;
 
 /// Where measurements are written.
 #[derive(Clone, Debug, Default)]
@@ -54,14 +62,20 @@ pub(crate) struct History {
     pub(crate) parameters: Vec<(String, String)>,
     dataset: Arc<Dataset>,
     files: HistoryFiles,
-    asked: Option<oneshot::Receiver<Quality>>,
+    /// The measurements that the trainer owes, each with how the run stood when it was asked.
+    asked: VecDeque<(Point, oneshot::Receiver<Quality>)>,
     due: Instant,
+    /// Whether it measures after each height, whatever that costs.
+    is_traced: bool,
+    /// The number of heights that were certified when it last asked.
+    certified: Option<u64>,
+    left_out: left_out::Watch,
     /// Whether the final model was asked about. It changes no more.
     is_complete: bool,
 }
 
 impl History {
-    pub(crate) fn new(mut files: HistoryFiles, dataset: Arc<Dataset>) -> History {
+    pub(crate) fn new(mut files: HistoryFiles, dataset: Arc<Dataset>, is_traced: bool) -> History {
         files.tensorboard = files.tensorboard.and_then(|folder| {
             let file = tensorboard::new_file(&folder);
             let written = std::fs::create_dir_all(&folder)
@@ -74,7 +88,10 @@ impl History {
             parameters: Vec::new(),
             dataset,
             files,
-            asked: None,
+            asked: VecDeque::new(),
+            is_traced,
+            certified: None,
+            left_out: left_out::Watch::default(),
             due: Instant::now(),
             is_complete: false,
         }
@@ -87,7 +104,7 @@ impl History {
 
     /// Keeps a point. Old ones become fewer.
     fn add(&mut self, point: Point) {
-        if self.points.len() >= POINTS_MAX {
+        if self.points.len() >= if self.is_traced { TRACED_MAX } else { POINTS_MAX } {
             let mut index = 0;
             self.points.retain(|_| {
                 index += 1;
@@ -105,26 +122,50 @@ impl History {
         trainer: &Trainer,
         age: Duration,
     ) {
-        match &mut self.asked {
-            Some(asked) => match asked.try_recv() {
+        while let Some((standing, asked)) = self.asked.front_mut() {
+            match asked.try_recv() {
                 Ok(quality) => {
-                    self.asked = None;
-                    let share = match protocol.manifest().costly() {
-                        Some(_) => COSTLY_SHARE,
-                        None => (25 * self.points.len() as u32).clamp(FIRST_SHARE, LATER_SHARE),
-                    };
-                    self.due = Instant::now() + PAUSE.max(share * quality.took).max(age / DENSITY);
-                    self.note_quality(protocol, disk, age, quality);
+                    let standing = *standing;
+                    self.due = Instant::now() + self.pause(protocol, quality.took, age);
+                    self.note(protocol, disk, standing, quality);
                 }
-                Err(oneshot::error::TryRecvError::Empty) => {}
+                Err(oneshot::error::TryRecvError::Empty) => break,
                 // The trainer has ended, which the loop notices.
-                Err(oneshot::error::TryRecvError::Closed) => self.asked = None,
-            },
-            None if Instant::now() >= self.due && protocol.is_started() && !self.is_complete => {
-                self.is_complete = protocol.is_finished();
-                self.asked = Some(trainer.quality());
+                Err(oneshot::error::TryRecvError::Closed) => {}
             }
-            None => {}
+            self.asked.pop_front();
+        }
+        if !protocol.is_started() {
+            return;
+        }
+        if !self.is_complete && self.is_due(protocol) {
+            self.is_complete = protocol.is_finished();
+            self.certified = Some(protocol.certified());
+            self.asked.push_back((standing(protocol, age), trainer.quality()));
+        }
+        if let Some(metrics) = &self.files.metrics {
+            for change in self.left_out.changes(protocol) {
+                append(disk, metrics.with_file_name(left_out::FILE_NAME), json_line(&change));
+            }
+        }
+    }
+
+    /// The time until the next measurement, after one that `took` this long.
+    fn pause(&self, protocol: &Protocol, took: Duration, age: Duration) -> Duration {
+        let share = match protocol.manifest().costly() {
+            Some(_) => COSTLY_SHARE,
+            None => (25 * self.points.len() as u32).clamp(FIRST_SHARE, LATER_SHARE),
+        };
+        // The hosts of a graph are an experiment, whose curves are its result.
+        let least = if protocol.manifest().graph.is_some() { GRAPH_PAUSE } else { PAUSE };
+        least.max(share * took).max(age / DENSITY)
+    }
+
+    fn is_due(&self, protocol: &Protocol) -> bool {
+        if self.is_traced {
+            self.certified != Some(protocol.certified())
+        } else {
+            self.asked.is_empty() && Instant::now() >= self.due
         }
     }
 
@@ -149,6 +190,22 @@ impl History {
         protocol: &Protocol,
         disk: &mut Disk<DiskResult>,
         age: Duration,
+        quality: Quality,
+    ) {
+        // The trainer has answered in order, so these came before.
+        while let Some((standing, mut asked)) = self.asked.pop_front() {
+            if let Ok(earlier) = asked.try_recv() {
+                self.note(protocol, disk, standing, earlier);
+            }
+        }
+        self.note(protocol, disk, standing(protocol, age), quality);
+    }
+
+    fn note(
+        &mut self,
+        protocol: &Protocol,
+        disk: &mut Disk<DiskResult>,
+        standing: Point,
         mut quality: Quality,
     ) {
         self.parameters = std::mem::take(&mut quality.parameters);
@@ -162,20 +219,14 @@ impl History {
         if quality.test.accuracy.is_nan() {
             return;
         }
-        let (stats, is_black_box) = (protocol.stats(), protocol.manifest().is_black_box());
+        let is_black_box = protocol.manifest().is_black_box();
         // JSON has no infinity.
         let finite = |loss: f64| if loss.is_finite() { loss } else { f64::MAX };
         let point = Point {
-            step: protocol.training().round().0,
-            seconds: age.as_secs_f64(),
             train_loss: finite(quality.train_loss),
             loss: finite(quality.test.loss),
             accuracy: if is_black_box { f64::NAN } else { quality.test.accuracy },
-            calls: is_black_box.then(|| protocol.state().calls()),
-            dropped_pairs: is_black_box.then_some(stats.failed),
-            bytes_sent: stats.bytes_sent,
-            bytes_received: stats.bytes_received,
-            finished: protocol.is_finished(),
+            ..standing
         };
         self.classes = ClassReport::new(&self.dataset.class_names, &quality.test.confusion)
             .map(ClassReport::shortened);
@@ -188,20 +239,44 @@ impl History {
             return;
         }
         self.add(point);
-        let line = serde_json::to_string(&point).map(|line| line + "\n").unwrap_or_default();
-        let HistoryFiles { metrics, tensorboard } = &self.files;
-        let both = [(metrics, line.into_bytes()), (tensorboard, tensorboard::measurement(&point))];
-        for (path, bytes) in both {
-            let Some(path) = path.clone() else { continue };
-            disk.run(move |_| {
-                let file = std::fs::OpenOptions::new().create(true).append(true).open(&path);
-                if let Err(error) = file.and_then(|mut file| file.write_all(&bytes)) {
-                    warn!("{}: {error}", path.display());
-                }
-                None
-            });
+        if let Some(path) = &self.files.metrics {
+            append(disk, path.clone(), json_line(&point));
+        }
+        if let Some(path) = &self.files.tensorboard {
+            append(disk, path.clone(), tensorboard::measurement(&point));
         }
     }
+}
+
+/// How the run stands, without the model's quality.
+fn standing(protocol: &Protocol, age: Duration) -> Point {
+    let stats = protocol.stats();
+    let is_black_box = protocol.manifest().is_black_box();
+    Point {
+        step: protocol.training().round().0,
+        seconds: age.as_secs_f64(),
+        calls: is_black_box.then(|| protocol.state().calls()),
+        dropped_pairs: is_black_box.then_some(stats.failed),
+        bytes_sent: stats.bytes_sent,
+        bytes_received: stats.bytes_received,
+        exchanges: stats.exchanges,
+        finished: protocol.is_finished(),
+        ..Point::default()
+    }
+}
+
+fn json_line(value: &impl serde::Serialize) -> Vec<u8> {
+    serde_json::to_string(value).map(|line| line + "\n").unwrap_or_default().into_bytes()
+}
+
+fn append(disk: &mut Disk<DiskResult>, path: PathBuf, bytes: Vec<u8>) {
+    disk.run(move |_| {
+        let file = std::fs::OpenOptions::new().create(true).append(true).open(&path);
+        if let Err(error) = file.and_then(|mut file| file.write_all(&bytes)) {
+            warn!("{}: {error}", path.display());
+        }
+        None
+    });
 }
 
 #[cfg(test)]
@@ -210,8 +285,11 @@ mod tests {
 
     #[test]
     fn a_long_history_stays_short_and_keeps_its_ends() {
-        let mut history =
-            History::new(HistoryFiles::default(), Arc::new(rumormill::data::digits::dataset(1)));
+        let mut history = History::new(
+            HistoryFiles::default(),
+            Arc::new(rumormill::data::digits::dataset(1)),
+            false,
+        );
         for step in 0..10_000 {
             history.add(Point { step, ..Point::default() });
         }

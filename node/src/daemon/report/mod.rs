@@ -12,6 +12,7 @@ pub mod findings;
 pub mod history;
 pub(crate) mod inspector;
 mod lag;
+pub(crate) mod left_out;
 pub(crate) mod measure;
 pub mod members;
 #[cfg(feature = "cli")]

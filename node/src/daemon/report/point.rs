@@ -29,9 +29,22 @@ pub struct Point {
     pub bytes_sent: u64,
     /// Bytes of frames received.
     pub bytes_received: u64,
+    /// Exchanges begun.
+    #[serde(default)]
+    pub exchanges: u64,
     /// Whether the run was finished.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub finished: bool,
+}
+
+/// The file of a data directory that has a [`Point`] on each line.
+pub(crate) const METRICS_FILE: &str = "metrics.jsonl";
+
+/// The points in a data directory. A killed node may have left an incomplete line.
+#[cfg(feature = "cli")]
+pub(crate) fn kept(directory: &std::path::Path) -> Vec<Point> {
+    let text = std::fs::read_to_string(directory.join(METRICS_FILE)).unwrap_or_default();
+    text.lines().filter_map(|line| serde_json::from_str(line).ok()).collect()
 }
 
 fn no_accuracy() -> f64 {

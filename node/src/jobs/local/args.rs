@@ -97,7 +97,7 @@ pub(crate) struct LocalArgs {
     /// Write the model to a new folder at the end, for PyTorch or transformers
     #[arg(long, value_name = "FOLDER", conflicts_with = "processes")]
     pub export: Option<PathBuf>,
-    /// Write the run's curve as a CSV file: time, round, losses, accuracy and bytes. Vector
+    /// Write the run's curve as a CSV file, with a line for each height: time, round, losses, accuracy and bytes. Vector
     /// algorithms have their consensus distance
     #[arg(long, value_name = "FILE")]
     pub trace: Option<PathBuf>,

@@ -51,6 +51,8 @@ pub struct LocalPlan {
     pub own_attacks: BTreeMap<usize, Arc<dyn OwnAttack>>,
     /// Honest nodes that send no gradients.
     pub abstaining: Vec<usize>,
+    /// Whether the first honest node measures its model after each height.
+    pub(crate) is_traced: bool,
     /// See [`LocalPlan::smallest_cut`].
     cut: Arc<OnceLock<Option<Vec<usize>>>>,
     pub(super) gradients: Vec<Gradient>,
@@ -139,6 +141,7 @@ impl LocalPlan {
             graph.exchanges_per_round(args.exchanges_per_round, args.run.is_spsa());
         let topology = graph.topology;
         Ok(LocalPlan {
+            is_traced: args.trace.is_some(),
             args,
             topology,
             prepared,
@@ -259,6 +262,9 @@ impl LocalPlan {
                 |other: &usize| self.fault(*other).is_none_or(|fault| fault.kind.is_value());
             let readers = self.topology.neighbors(node).into_iter().filter(follows);
             emulation.history_readers = Some(readers.map(|reader| ids[reader]).collect());
+        }
+        if let Some(&first) = self.honest().first() {
+            all[first].is_traced = self.is_traced;
         }
         for &node in &self.abstaining {
             all[node].abstains = true;

@@ -36,13 +36,7 @@ pub(super) fn run(plan: &LocalPlan, remote: &Remote) -> Result<Ended> {
         .context("cannot make a temporary folder; set TMPDIR")?;
     let mut lines = spawn(plan, folder.path(), remote)?;
     let first = plan.honest()[0];
-    let curve =
-        std::fs::read_to_string(folder.path().join(first.to_string()).join("metrics.jsonl"));
-    lines[first].curve = curve
-        .unwrap_or_default()
-        .lines()
-        .filter_map(|line| serde_json::from_str(line).ok())
-        .collect();
+    lines[first].curve = crate::daemon::report::point::kept(&folder.path().join(first.to_string()));
     Ok(Ended { lines, folder: kept_folder(&folder.path().join(first.to_string())) })
 }
 

@@ -90,7 +90,10 @@ fn write_experiment(plan: &LocalPlan, summary: &Summary, folder: Option<&Path>) 
         Series { name: "without faults", color: figures::GRAY, runs: vec![baseline] },
         Series { name: "with faults", color: figures::RED, runs: vec![&verdict.attacked] },
     ];
-    write_atomically(&folder.join("comparison.svg"), figures::curves(&series, summary.measure)?)
+    write_atomically(
+        &folder.join("comparison.svg"),
+        figures::curves(&series, summary.measure, figures::Axis::Rounds, None)?,
+    )
 }
 
 /// A curve as CSV. A number that the run does not have is an empty cell.

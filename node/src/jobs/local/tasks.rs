@@ -158,7 +158,9 @@ pub(super) async fn tasks(
             reporting.on_model = on_model.take();
             reporting.on_backup = on_backup.take();
             *history = HistoryFiles {
-                metrics: results.and_then(|results| Some(results.path()?.join("metrics.jsonl"))),
+                metrics: results.and_then(|results| {
+                    Some(results.path()?.join(crate::daemon::report::point::METRICS_FILE))
+                }),
                 tensorboard: args.show.curves(&curves),
             };
         }
@@ -189,8 +191,10 @@ pub(crate) async fn quiet_tasks(
     plan: &LocalPlan,
     stopped: impl Future<Output = ()>,
 ) -> Result<Vec<NodeSummary>> {
+    // Each node's curve has its traffic.
+    let with_curve = |reporting: &mut Reporting| reporting.history = Some(HistoryFiles::default());
     let Nodes { daemons, handles, honest } =
-        Nodes::start(plan, plan.members()?, Vec::new(), |_| ()).await?;
+        Nodes::start(plan, plan.members()?, Vec::new(), with_curve).await?;
     let _ender = AbortOnDrop::spawn(end_together(honest, handles.clone()));
     let nodes = daemons.into_iter().map(|daemon| async { Ok(daemon.run().await?) });
     let mut running = std::pin::pin!(join_all(nodes));

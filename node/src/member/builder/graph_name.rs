@@ -1,7 +1,6 @@
 //! The key of a node that has a name in its run's graph.
 
 use anyhow::{Result, ensure};
-use rumormill::data::listed;
 use rumormill::run::continuation::Continuation;
 use rumormill::run::manifest::Graph;
 
@@ -33,7 +32,7 @@ pub(crate) fn identity_as(plan: &Launch, name: Option<&str>) -> Result<Identity>
     let Some(name) = name.or_else(|| name_of_creator(plan, graph)) else {
         return Err(usage(format!(
             "the members of this run are the nodes of a graph; say with --as which one this is: {}",
-            listed(graph.names.iter().cloned())
+            crate::console::node_names(&graph.names)
         )));
     };
     place_named(graph, "--as", name)?;

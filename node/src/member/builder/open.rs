@@ -248,7 +248,7 @@ fn history_files(plan: &Launch, settings: &Settings, identity: &Identity) -> His
     let curves =
         format!("{}-{}", plan.file.run.run_id().short(), &peer[peer.len().saturating_sub(6)..]);
     HistoryFiles {
-        metrics: Some(plan.directory.join("metrics.jsonl")),
+        metrics: Some(plan.directory.join(crate::daemon::report::point::METRICS_FILE)),
         tensorboard: settings.tensorboard.as_ref().map(|folder| folder.join(curves)),
     }
 }

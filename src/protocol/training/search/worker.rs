@@ -139,7 +139,7 @@ impl Worker {
             self.row = (plan.number(), index + 1);
             let candidate = plan.candidate(space, me, index);
             let point = space.parameters(&candidate.point);
-let seed = candidate.seed;
+            let seed = candidate.seed;
             (point, seed, Task::New { plan: Arc::clone(plan), index, candidate })
         };
         let id = JobId { round, number: self.begun };
