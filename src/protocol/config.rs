@@ -19,7 +19,7 @@ pub enum EdgeRate {
     /// Number of exchanges that a node begins in a round, with all its neighbors together. A slow node keeps the pace of the
     /// run. The rate on each edge is between [`EDGE_RATE_MIN`] and [`EDGE_RATE_MAX`].
     PerRound(f64),
-    /// Exchanges per second on an average edge.
+    /// Exchanges per second on an average edge. News do not hurry them.
     PerSecond(f64),
 }
 

@@ -1,5 +1,6 @@
 //! `rumormill study`. Its runs are simulated, so each verdict here is the same under any load.
 
+use std::collections::BTreeMap;
 use std::fs;
 
 use serde_json::Value;
@@ -478,4 +479,69 @@ fn sockets_give_the_simulators_verdict_if_the_defense_holds() {
 fn sockets_give_the_simulators_verdict_if_the_defense_fails() {
     assert_both_verdicts("--nodes 7 --family complete --faulty 4:scaled-sign-flip", "fails");
     assert_both_verdicts("--nodes 4 --family star --faulty @0:silent", "fails");
+}
+
+fn rows(home: &Home, name: &str) -> Vec<BTreeMap<String, String>> {
+    let table = read(home, name);
+    csv::Reader::from_reader(table.as_bytes()).deserialize().map(Result::unwrap).collect()
+}
+
+#[test]
+fn graphs_and_rates_are_compared_at_one_budget_and_the_kept_command_repeats_that() {
+    let home = Home::new();
+    fs::write(home.path("=<i>.edges"), "a b\nb c\nc d\nd a").unwrap();
+    let flags = "--topology =<i>.edges --family barbell --nodes 8 --rates uniform,optimal";
+    let more = "--probes 16 --exchanges-per-second 40 --seeds 1 --json --out first";
+    let found = home.run(&format!("{QUICK} {flags} {more}"), 0).json();
+    assert!(found["conclusion"].to_string().contains("fewer than 3 seeds cannot tell"), "{found}");
+
+    let runs = rows(&home, "first/runs.csv");
+    let cell = |run: usize, name: &str| runs[run][name].parse::<f64>().unwrap();
+    let names: Vec<_> =
+        runs.iter().map(|run| format!("{} {}", run["graph"], run["rates"])).collect();
+    assert_eq!(names, ["'=<i> uniform", "'=<i> optimal", "barbell-8 uniform", "barbell-8 optimal"]);
+    for run in 0..4 {
+        let per_second = cell(run, "nodes") * cell(run, "exchanges") / cell(run, "seconds");
+        assert!((30.0..60.0).contains(&per_second), "{runs:?}");
+    }
+    assert!(cell(3, "seconds") < cell(2, "seconds"), "{runs:?}");
+    let curves = rows(&home, "first/curves.csv");
+    let rounds: Vec<&String> = curves.iter().map(|row| &row["round"]).collect();
+    assert!(rounds.chunks(17).all(|of_run| of_run == &rounds[..17]), "{rounds:?}");
+    let page = read(&home, "first/report.html");
+    assert_eq!(page.matches("<svg").count(), 2 + 4);
+    assert!(!page.contains("<i>") && page.contains("Quickest was"), "{page}");
+
+    let command = read(&home, "first/command.txt").replace('\'', "");
+    home.run(command.trim().strip_prefix("rumormill ").unwrap(), 0);
+    assert_eq!(rows(&home, "study/curves.csv"), curves);
+}
+
+#[test]
+fn a_comparison_has_each_attack_beside_clean_runs_and_slow_links_cost_time() {
+    let home = Home::new();
+    let flags = "--nodes 4,5 --probes 16 --seeds 1 --json";
+    let seconds = |more: &str, out: &str| {
+        let found = home.run(&format!("{QUICK} {flags} {more} --out {out}"), 0).json();
+        let last = rows(&home, &format!("{out}/runs.csv"))[0]["seconds"].parse::<f64>().unwrap();
+        (found, last)
+    };
+    let (attacked, fast) = seconds("--faulty 1:sign-flip", "fast");
+    let cases = attacked["networks"].as_array().unwrap().iter().map(|network| &network["case"]);
+    assert!(cases.eq(["No liars", "1 liar: sign-flip"].repeat(2)), "{attacked}");
+    let (missed, slow) = seconds("--link-mbit 0.1 --target 101", "slow");
+    assert!(slow > 2.0 * fast, "{slow} {fast}");
+    assert!(missed["conclusion"].to_string().contains("No network has reached"), "{missed}");
+
+    for (wrong, cause) in [
+        ("--nodes 4,5 --check", "a comparison has none"),
+        ("--nodes 4 --target 90", "is for a comparison"),
+        ("--link-mbit 0", "must be from"),
+        ("--exchanges-per-second nan", "must be from"),
+        ("--hosts fast --nodes 4", "is not for --hosts"),
+        ("--hosts fast", "is no data directory"),
+    ] {
+        let said = home.run(&format!("study {wrong}"), 2).stderr;
+        assert!(said.contains(cause), "{wrong}: {said}");
+    }
 }

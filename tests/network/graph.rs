@@ -6,7 +6,7 @@ use serde_json::{Value, json};
 
 use super::daemon::{address, all_identical, certified, node};
 use super::namespaces::{self, Network};
-use crate::support::{Home, Running, number, text, wait_until};
+use crate::support::{Home, Running, number, text, usually, wait_until};
 
 const NAMES: [&str; 5] = ["ash", "elm", "fir", "oak", "yew"];
 
@@ -93,6 +93,58 @@ fn a_host_that_cuts_the_graph_is_named_and_returns_without_its_flag() {
     });
 }
 
+/// A ring of hosts with these names, each of which knows only the one that was started before it.
+fn ring_in_order(
+    order: &[usize],
+    run: &str,
+    flags: impl Fn(usize) -> Vec<&'static str>,
+) -> (Home, Vec<Running>) {
+    let home = Home::empty();
+    let edge = |host: usize| format!("h{host} h{}\n", (host + 1) % order.len());
+    std::fs::write(home.path("ring.txt"), (0..order.len()).map(edge).collect::<String>()).unwrap();
+    home.run(
+        &format!("init --topology ring.txt --method spsa --model softmax --probes 32 {run}"),
+        0,
+    );
+    let mut nodes: Vec<Running> = Vec::new();
+    for &host in order {
+        let name = format!("h{host}");
+        let peer = nodes.last().map(address);
+        let mut words = vec!["--as", &name];
+        words.extend(peer.iter().flat_map(|peer| ["--peer", peer]));
+        words.extend(flags(host));
+        nodes.push(start(&home, &name, &words));
+    }
+    (home, nodes)
+}
+
+#[test]
+#[ignore = "longer: takes a few seconds"]
+fn hosts_find_neighbors_that_their_peers_have_not_met_and_their_directories_make_a_report() {
+    let flags = |host| {
+        if host == 3 {
+            vec!["--gradient-rate", "20", "--faulty", "sign-flip"]
+        } else {
+            vec!["--gradient-rate", "20"]
+        }
+    };
+    let (home, nodes) =
+        ring_in_order(&[0, 3, 6, 2, 5, 1, 4], "--rounds 96 --lab --audits 0", flags);
+    let ended: Vec<_> = nodes.into_iter().map(Running::end).collect();
+    assert!(ended.iter().all(|node| node.code == 0), "{ended:#?}");
+
+    let found = home.run("study --hosts h0 h1 h2 h3 h4 h5 h6 h0 --json", 0).json();
+    let note = found["notes"][0].as_str().unwrap();
+    assert!(note.contains("from 7 of its hosts") && found["runs"] == 1, "{found}");
+    let read = |name: &str| std::fs::read_to_string(home.path(name)).unwrap();
+    assert!(read("hosts/curves.csv").lines().count() > 20);
+    let members: Value = serde_json::from_str(&read("h0/members.json")).unwrap();
+    let liar = members.as_array().unwrap().iter().find(|member| member["name"] == "h3").unwrap();
+    let rounds = number(&liar["rounds_left_out"]);
+    usually(rounds > 0.0 && read("hosts/left-out.csv").contains(",h3,"));
+    assert_eq!(note.contains(&format!("h3 was left out in {rounds} of")), rounds > 0.0, "{note}");
+}
+
 #[test]
 #[ignore = "longer: takes a few seconds"]
 fn two_nodes_with_one_name_hold_up_the_start() {
@@ -117,6 +169,10 @@ fn wrong_names_graphs_and_faults_get_a_sentence() {
     says(&format!("{node} --as ash --faulty sign-flip"), 2, "init --lab");
     says(&format!("{node} --as elm"), 1, "stands for the node ash");
     says("init --force --topology graph.json --members 4", 2, "has 3 nodes");
+    let mut packed = flate2::write::GzEncoder::new(Vec::new(), flate2::Compression::default());
+    std::io::Write::write_all(&mut packed, b"graph { a -- \"b, c\" }").unwrap();
+    std::fs::write(home.path("packed.dot.gz"), packed.finish().unwrap()).unwrap();
+    says("init --force --topology packed.dot.gz --model softmax", 0, "each of a, \"b, c\";");
     std::fs::write(home.path("apart.txt"), "a b\nc d\n").unwrap();
     says("init --force --topology apart.txt", 1, "apart.txt");
     home.run("init --force --lab --model softmax", 0);

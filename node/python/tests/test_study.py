@@ -38,6 +38,12 @@ def test_functions_are_attacks_and_rules_and_a_seed_repeats_the_study():
     assert Path("again/command.txt").read_text().startswith("# A script has called rumormill.study")
 
 
+def test_lists_of_graphs_and_rates_are_compared():
+    found = study(Plane(), family=["ring", "star"], rates=["uniform"])
+    assert [run["graph"][:4] for run in found.runs] == ["ring", "star"] and found.runs[0]["seconds"] > 0
+    assert found.grade is None and len(found.networks) == 2 and found.conclusion
+
+
 def test_real_runs_leave_the_model_as_it_was():
     plane = Plane()
     assert study(plane, faulty="1:sign-flip", real=True).finished

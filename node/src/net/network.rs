@@ -304,9 +304,10 @@ impl Network {
         self.swarm.behaviour_mut().limits.remove_peer_id(&peer);
     }
 
-    /// Stops redialing a peer, also if the user has named it, and closes the connection unless a
-    /// relayed one may need it. A node that relays leaves that to the other end, which knows.
-    pub fn release(&mut self, peer: PeerId) {
+    /// Stops redialing a peer, also if the user has named it, and closes its connection if
+    /// that is older than `grace`. A relay that this node uses stays. A node that relays for others
+    /// leaves the closing to the other end, which knows whether it needs that.
+    pub fn release(&mut self, peer: PeerId, grace: Duration) {
         let leads_through = |address: &Multiaddr| {
             let mut steps = address.iter().zip(address.iter().skip(1));
             steps.any(|steps| steps == (Protocol::P2p(peer), Protocol::P2pCircuit))
@@ -318,7 +319,7 @@ impl Network {
         }
         self.redial.unwant(&DialTarget::Peer(peer));
         self.swarm.behaviour_mut().limits.remove_peer_id(&peer);
-        if self.relayed_for.is_empty() {
+        if self.relayed_for.is_empty() && !self.connected_within(grace).any(|young| young == peer) {
             self.disconnect(peer);
         }
     }

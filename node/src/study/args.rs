@@ -276,7 +276,7 @@ impl StudyArgs {
                 continue;
             };
             let is_kept = match id {
-                "attacks" => self.local.faulty.is_empty(),
+                "attacks" => self.local.faulty.is_empty() && self.liars != Some(0),
                 "rounds" => self.row_ms.is_none(),
                 _ => KEPT_DEFAULTS.contains(&id),
             };

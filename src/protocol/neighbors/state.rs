@@ -8,6 +8,7 @@ use crate::base::clock::PoissonClock;
 use crate::base::id::{Height, NodeId, Origin};
 use crate::base::time::Time;
 use crate::consensus::tally::Teller;
+use crate::protocol::config::EdgeRate;
 use crate::protocol::deciding::Deciding;
 use crate::protocol::limits::LINKS_MAX;
 use crate::protocol::message::{Frame, Start};
@@ -286,8 +287,12 @@ impl Neighbors {
         }
     }
 
-    /// Lets the next exchanges begin within this part of the usual time, because others wait for news.
+    /// Lets the next exchanges begin within this part of the usual time, because others wait for
+    /// news. A rate that the user has set stays as it is.
     pub(super) fn hurry(&mut self, run: &Run, tempo: Tempo, now: Time, part: u64) {
+        if let EdgeRate::PerSecond(_) = run.config.edge_rate {
+            return;
+        }
         let waiting: Vec<NodeId> = self.all.keys().copied().collect();
         for peer in waiting {
             self.link_mut(peer).exchanges.quiet = 0;

@@ -346,6 +346,7 @@ fn character(name: &str) -> Option<char> {
 #[cfg(test)]
 mod tests {
     use super::super::{Format, parse, place_of_fault};
+    use crate::graph::Warning;
 
     /// `networkx.generate_gml` (networkx 3.6.1), with lists and keys that other programs add.
     const NETWORKX: &str = r##"Creator "by hand"

@@ -84,17 +84,15 @@ impl Peers {
         if self.hosts.settled.get_or_insert_with(Instant::now).elapsed() < GRACE {
             return;
         }
-        let young: Vec<_> = network.connected_within(GRACE).collect();
-        let connected = self.connected.iter().filter_map(|node| peer_of(*node));
-        let mut needless: Vec<_> = connected.chain(self.sought.iter().copied()).collect();
-        needless.retain(|peer| {
-            // A member of an earlier or a later run has a time of its own.
-            let is_needless = |node| !is_kept(protocol, &node) && !self.refused.contains_key(&node);
-            node_of(*peer).is_some_and(is_needless) && !young.contains(peer)
-        });
-        for peer in needless {
-            self.forget_found(network, peer);
-            network.release(peer);
+        for (_, node) in protocol.state().roster().ids() {
+            // A member that is in an earlier or a later run has a time of its own.
+            if !is_kept(protocol, node)
+                && !self.refused.contains_key(node)
+                && let Some(peer) = peer_of(*node)
+            {
+                self.forget_found(network, peer);
+                network.release(peer, GRACE);
+            }
         }
     }
 }

@@ -90,7 +90,7 @@ pub(crate) struct Peers {
     /// Nodes of other runs whose links are still open, and when these links are closed.
     pub(crate) refused: BTreeMap<NodeId, Instant>,
     /// Peers that were found and then dialed.
-    pub(super) sought: BTreeSet<PeerId>,
+    sought: BTreeSet<PeerId>,
     /// The sought peers whose last dial has failed. Meanwhile, the node looks for others.
     pub(super) unanswering: BTreeSet<PeerId>,
     /// Last addresses of the run's nodes; `None` without a data directory.

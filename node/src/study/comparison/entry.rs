@@ -39,7 +39,7 @@ pub(super) struct Figures<'a> {
 impl Entry {
     /// What people call its network.
     pub(super) fn label(&self) -> String {
-        format!("{}, {}", self.name, self.graph.rates)
+        format!("{} with {} rates", self.name, self.graph.rates)
     }
 
     pub(super) fn outcomes(&self) -> impl Iterator<Item = &Outcome> {

@@ -70,8 +70,11 @@ impl Cost {
         let doubt = if ranges.iter().any(|range| range.seeds < SEEDS_MIN) {
             format!("fewer than {SEEDS_MIN} seeds cannot tell")
         } else if let Some(rival) = others.iter().find(|other| other.least <= best.most) {
-            let rival = if rival.label == next.label { "that" } else { &rival.label };
-            format!("the seeds cannot tell it from {rival}")
+            if rival.label == next.label {
+                "the seeds cannot tell these two apart".into()
+            } else {
+                format!("the seeds cannot tell it from {}", rival.label)
+            }
         } else {
             "all its seeds beat all others, so the seeds can tell".into()
         };
