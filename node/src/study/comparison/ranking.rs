@@ -1,6 +1,7 @@
 //! Which network was quickest and cheapest, and whether the seeds can tell.
 
 use bytesize::ByteSize;
+use rumormill_topology::rate::RateScheme;
 
 use super::entry::{Comparison, Entry};
 use crate::verdict::spent::Spent;
@@ -99,6 +100,24 @@ pub(super) fn cells(comparison: &Comparison, entry: &Entry) -> [String; 7] {
         if is_reached { format!("{:.0}", Spent::mean(&reached).exchanges) } else { "-".into() },
         comparison.score_text(figures.score),
     ]
+}
+
+/// What DADAO's rates are worth on each graph of a `case` that has uniform ones, too.
+pub(super) fn worth_of_rates(comparison: &Comparison, case: &[&Entry]) -> Option<String> {
+    let with = |rates| case.iter().filter(move |entry| entry.graph.rates == rates);
+    let on_graph = |optimal: &&Entry| {
+        let uniform = with(RateScheme::Uniform).find(|uniform| uniform.name == optimal.name)?;
+        let ours = TIME.range(optimal, comparison.target)?;
+        let theirs = TIME.range(uniform, comparison.target)?;
+        let are_apart = ours.most < theirs.least || theirs.most < ours.least;
+        let can_tell = are_apart && ours.seeds.min(theirs.seeds) >= SEEDS_MIN;
+        let doubt = if can_tell { "" } else { " (the seeds cannot tell)" };
+        let ratio = ours.mean / theirs.mean;
+        ratio.is_finite().then(|| format!("{ratio:.2} on {}{doubt}", optimal.name))
+    };
+    let ratios: Vec<String> = with(RateScheme::Optimal).filter_map(on_graph).collect();
+    (!ratios.is_empty())
+        .then(|| format!("Time with optimal rates, if uniform ones take 1: {}.", ratios.join(", ")))
 }
 
 /// The conclusion from the entries of a `case`.

@@ -10,7 +10,7 @@ use serde::Serialize;
 use serde_json::json;
 
 use super::entry::{Comparison, Entry};
-use super::ranking::{COLUMNS, cells, conclusion};
+use super::ranking::{COLUMNS, cells, conclusion, worth_of_rates};
 use crate::console::spreadsheet_cell;
 use crate::study::args::StudyArgs;
 use crate::study::report::{Files, HEAD};
@@ -101,7 +101,7 @@ fn section(
         let picture = svg_with_faults(&rated, &entry.faulty);
         writeln!(text, "<figure>{picture}<figcaption>{}</figcaption></figure>", escape(label))?;
     }
-    text += "</div>\n<p class=note>An edge is as wide as its rate, beside the graph's highest one.";
+    text += "</div>\n<p class=note>An edge's width shows its rate, relative to the graph's highest one.";
     if !case[0].faulty.is_empty() {
         text += " Faulty nodes are red, with a dashed border.";
     }
@@ -117,14 +117,17 @@ fn legend(comparison: &Comparison) -> String {
     )
 }
 
-/// A sentence for each case.
+/// What follows from each case. The quickest and the cheapest network come last.
 fn conclusions(comparison: &Comparison) -> Vec<String> {
     let cases = comparison.cases();
-    let sentence = |case: &Vec<&Entry>| match cases.len() {
-        1 => conclusion(comparison, case),
-        _ => format!("{}. {}", case[0].case, conclusion(comparison, case)),
-    };
-    cases.iter().map(sentence).collect()
+    let mut lines = Vec::new();
+    for case in &cases {
+        let title = if cases.len() > 1 { format!("{}. ", case[0].case) } else { String::new() };
+        let sentences = worth_of_rates(comparison, case).into_iter();
+        let sentences = sentences.chain([conclusion(comparison, case)]);
+        lines.extend(sentences.map(|sentence| format!("{title}{sentence}")));
+    }
+    lines
 }
 
 /// The page, its plots and the curves. `setting` describes the runs, and `more` is a further part
