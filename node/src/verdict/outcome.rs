@@ -129,9 +129,10 @@ impl Outcome {
         }
     }
 
-    /// What it has spent when its score first reaches the `target`. `None` if it ends below that.
+    /// What it has spent when its score first reaches the `target`. `None` if it ends below that,
+    /// or has failed.
     pub(crate) fn spent_until(&self, target: f64) -> Option<Spent> {
-        if self.end != End::Finished || self.score < target {
+        if !matches!(self.end, End::Finished | End::Stopped) || self.score < target {
             return None;
         }
         let after = self.curve.iter().position(|(_, score)| *score >= target)?;

@@ -12,7 +12,7 @@ use rumormill::base::id::NodeId;
 use rumormill::protocol::Protocol;
 use rumormill::run::manifest::Graph;
 
-use crate::daemon::peers::graph::is_kept;
+use crate::daemon::peers::graph::{has_edge, is_kept};
 use crate::daemon::peers::state::Peers;
 use crate::net::Network;
 use crate::storage::identity::{node_of, peer_of};
@@ -62,6 +62,13 @@ impl Peers {
     pub(super) fn lacks_hosts(&self, protocol: &Protocol) -> bool {
         let graph = protocol.manifest().graph.as_ref();
         graph.is_some_and(|graph| self.hosts(protocol, graph).len() + 1 < graph.names.len())
+    }
+
+    /// Whether this host would have a connection with another one, if that ran.
+    pub(crate) fn expects(&self, protocol: &Protocol, node: &NodeId) -> bool {
+        let mut met = self.book.iter().flat_map(|book| book.peers());
+        has_edge(protocol, node)
+            || (is_kept(protocol, node) && met.any(|(peer, _)| node_of(*peer) == Some(*node)))
     }
 
     /// Whether this host looks only for those with whom it keeps a connection.

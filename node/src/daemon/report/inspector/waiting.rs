@@ -23,13 +23,21 @@ impl Inspector<'_> {
 
     /// Which missing hosts cut this node off from others in the run's graph.
     pub(crate) fn cut(&self) -> Option<String> {
-        cut_text(self.protocol, |id| self.is_alive(id))
+        cut_text(self.protocol, |id| !self.is_missing(id))
     }
 
-    /// Whether a member of a graph runs. Without a connection, only the words that others pass on tell.
+    /// Whether a host of a graph is known to be gone. Of a distant one, only those near it know that.
+    fn is_missing(&self, id: &NodeId) -> bool {
+        !self.is_alive(id) && self.peers.expects(self.protocol, id)
+    }
+
+    /// Whether a member of a graph runs. Without a connection, only the words that others pass on
+    /// tell. In a run that stands still, they may be old.
     fn is_alive(&self, id: &NodeId) -> bool {
         let is_heard = self.presence.away_for(id).is_none() && self.protocol.deciding().hears(id);
-        self.peers.connected.contains(id) || (is_heard && self.reports.moved.elapsed() < USUAL_WAIT)
+        let is_moving = self.reports.moved.elapsed() < USUAL_WAIT;
+        self.peers.connected.contains(id)
+            || (is_heard && (is_moving || !self.peers.expects(self.protocol, id)))
     }
 
     /// The voters that are not there, and the number of voters that the run needs.
@@ -45,7 +53,7 @@ impl Inspector<'_> {
         };
         let graph = self.protocol.manifest().graph.as_ref();
         let reached =
-            graph.map(|graph| (graph, reached(self.protocol, graph, |id| self.is_alive(id))));
+            graph.map(|graph| (graph, reached(self.protocol, graph, |id| !self.is_missing(id))));
         let is_here = |id: &NodeId| match &reached {
             _ if *id == self.protocol.id() => true,
             Some((graph, places)) => places.contains(&graph.place_of(id)) && self.is_alive(id),
