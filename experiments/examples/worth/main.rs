@@ -3,6 +3,7 @@
 
 mod softmax;
 
+use std::ops::ControlFlow;
 use std::path::PathBuf;
 use std::sync::Arc;
 
@@ -14,16 +15,14 @@ use rumormill::protocol::Stats;
 use rumormill::spsa::costly::CallCost;
 use rumormill_node::LocalPlan;
 use rumormill_node::prepare::prepared::Prepared;
-use rumormill_node::study::simulated::{self, Network};
+use rumormill_node::study::simulated::{self, Course, Network};
+use rumormill_node::verdict::outcome::End;
 use rumormill_simulator::network::Charges;
 
 use self::softmax::Softmax;
 
-/// A run that takes longer has stalled.
-const LIMIT: Time = Time::from_millis(3_600_000);
-
-/// The time between two looks at the model.
-const SLICE: Time = Time::from_millis(10);
+/// The simulated seconds between two looks at the model.
+const SLICE_S: f64 = 0.01;
 
 #[derive(Parser)]
 struct Args {
@@ -107,27 +106,26 @@ fn run(args: &Args, costly: Option<&Arc<Softmax>>, seed: u64) -> Result<String> 
         }
     };
     let mut reached = String::new();
-    let mut until = Time::ZERO;
+    let mut seconds = 0.0;
     let mut round = 0;
-    while !(0..honest).all(|node| network.protocol(node).is_finished()) {
-        ensure!(until < LIMIT, "the run has stalled in round {round}");
-        until = until + SLICE;
-        network.run(until);
+    let nodes: Vec<usize> = (0..honest).collect();
+    let course = Course { slice_s: SLICE_S, ..Course::new(&nodes) };
+    let end = course.follow(&mut network, |network, look| {
+        seconds = look.seconds;
         let before = std::mem::replace(&mut round, network.protocol(0).training().round().0);
         if costly.is_none()
             && reached.is_empty()
             && round > before
-            && accuracy(&network) >= args.target
+            && accuracy(network) >= args.target
         {
-            reached = format!("{:.2}", until.as_secs_f64());
+            reached = format!("{seconds:.2}");
             if args.stop {
-                break;
+                return ControlFlow::Break(());
             }
         }
-    }
-    let is_identical =
-        (0..honest).all(|node| network.trainer.state(node) == network.trainer.state(0));
-    ensure!(is_identical || args.stop, "the models differ");
+        ControlFlow::Continue(())
+    });
+    ensure!(matches!(end, End::Finished | End::Stopped), "{end}, in round {round}");
     let rounds = network.protocol(0).training().round().0;
     let per_round = |count: fn(Stats) -> u64| {
         let all: u64 = (0..honest).map(|node| count(network.protocol(node).stats())).sum();
@@ -140,7 +138,7 @@ fn run(args: &Args, costly: Option<&Arc<Softmax>>, seed: u64) -> Result<String> 
         "{},{seed},{:.4},{rounds},{:.2},{reached},{:.2},{:.1},{:.1},{:.0},{},{},{},{}",
         network.nodes.len(),
         accuracy(&network),
-        until.as_secs_f64(),
+        seconds,
         1000.0 * worked_s / (honest as u64 * rounds) as f64,
         per_round(|stats| stats.exchanges),
         per_round(|stats| stats.statements),

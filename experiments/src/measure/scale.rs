@@ -9,9 +9,7 @@ use std::time::Instant;
 
 use anyhow::{Context, Result};
 use ndarray::Array2;
-use rumormill::base::keys::Keys;
 use rumormill::base::sample::KeyedRng;
-use rumormill::base::time::Time;
 use rumormill::data::{Dataset, Raw, Scaling, Values};
 use rumormill::model::direction::different_slots;
 use rumormill::model::objective::{ModelSpec, Objective, Scratch, Split, TableModel};
@@ -19,9 +17,10 @@ use rumormill::model::params::State;
 use rumormill::protocol::{Config, EdgeRate, Stats};
 use rumormill::run::manifest::{Manifest, Subspace};
 use rumormill::subspace::projected_gradient::Gradient;
+use rumormill_node::study::simulated::{Blueprint, Course, Member, Network};
 use rumormill_simulator::link::LinkModel;
-use rumormill_simulator::network::{Simulation, founders};
-use rumormill_simulator::trainer::{Auditors, LearningTask, ModelTrainer, NodeSpec};
+use rumormill_simulator::network::founders;
+use rumormill_simulator::trainer::{Auditors, LearningTask};
 use rumormill_topology::family::{Family, Parameters, generate};
 
 /// Features of the model, not counting the bias.
@@ -96,35 +95,37 @@ impl Scale {
             ..Manifest::template()
         };
         manifest.check().context("such a network has no valid manifest")?;
-        let configs = (0..self.nodes as u64)
-            .map(|node| {
-                let mut rng = KeyedRng::from_seed("rumormill v1 bench-sim clocks", self.seed, node);
-                Config {
-                    clock_seed: std::array::from_fn(|_| rng.next_u32() as u8),
-                    edge_rate: EdgeRate::PerSecond(self.edge_rate),
-                    gradient: Gradient::Backprop,
-                    ..Config::default()
-                }
-            })
-            .collect();
-        let pupil = |node| NodeSpec { id: Keys::simulated(node).id(), rows: None, lie: None };
-        let pupils = (0..self.nodes as u64).map(pupil).collect();
-        let trainer = ModelTrainer::new(&manifest, subject, pupils, Auditors::Honest, self.seed);
-        let link = LinkModel { loss: self.loss, ..LinkModel::default() };
-        let mut network =
-            Simulation::new(manifest, configs, graph.ends(), link, self.seed, trainer);
+        let member = |node| {
+            let mut rng = KeyedRng::from_seed("rumormill v1 bench-sim clocks", self.seed, node);
+            let config = Config {
+                clock_seed: std::array::from_fn(|_| rng.next_u32() as u8),
+                edge_rate: EdgeRate::PerSecond(self.edge_rate),
+                gradient: Gradient::Backprop,
+                ..Config::default()
+            };
+            Member { config, rows: None, lie: None }
+        };
+        let blueprint = Blueprint {
+            manifest,
+            task: subject,
+            topology: graph,
+            link: LinkModel { loss: self.loss, ..LinkModel::default() },
+            members: (0..self.nodes as u64).map(member).collect(),
+            auditors: Auditors::Honest,
+        };
+        let mut network = blueprint.network();
         network.keeps_logs = false;
         network.passes_frames = !self.bytes;
         let started = Instant::now();
         network.start_all();
-        let done = network.run(Time::from_millis(24 * 3_600_000));
+        let all: Vec<usize> = (0..self.nodes).collect();
+        let is_identical = Course::new(&all).finish(&mut network).is_ok();
         let wall_s = started.elapsed().as_secs_f64();
-        let is_identical = done && identical(&network);
         self.report(&network, is_identical, wall_s);
         Ok(is_identical)
     }
 
-    fn report(&self, network: &Simulation<ModelTrainer>, is_identical: bool, wall_s: f64) {
+    fn report(&self, network: &Network, is_identical: bool, wall_s: f64) {
         let stats = || (0..self.nodes).map(|node| network.protocol(node).stats());
         let total = |count: fn(Stats) -> u64| stats().map(count).sum::<u64>();
         println!("nodes            {}", self.nodes);
@@ -149,15 +150,6 @@ impl Scale {
         let verdict = if is_identical { "yes" } else { "no" };
         println!("identical        {verdict}");
     }
-}
-
-/// Whether all nodes have finished with one digest and one model.
-fn identical(network: &Simulation<ModelTrainer>) -> bool {
-    (0..network.nodes.len()).all(|node| {
-        network.protocol(node).is_finished()
-            && network.protocol(node).digest() == network.protocol(0).digest()
-            && network.trainer.state(node).values() == network.trainer.state(0).values()
-    })
 }
 
 /// CPU time of this process so far, in seconds; `None` if the system does not report it.

@@ -6,12 +6,12 @@ use std::path::PathBuf;
 use anyhow::Result;
 use clap::Args;
 use rumormill::subspace::learning_rate::StepChoice;
+use rumormill_node::daemon::report::chart::{self, Axis, COLORS, Chart, Line};
 
 use crate::scenario::file::Scenario;
 use crate::scenario::plan::Plan;
 use crate::scenario::trace::Sample;
 use crate::scenario::{SeedRun, Seeds, Usage, simulate};
-use crate::support::figure::{self, Condition, Curve, Tone};
 use crate::support::results::ResultFolder;
 use crate::support::statistics::{extent, mean};
 
@@ -106,21 +106,32 @@ pub fn run(args: &SweepArgs) -> Result<bool> {
     print!("{table}");
     if let Some(out) = &out {
         let title = format!("{}, mean of {} seeds", scenario.task.model, seeds.len());
-        let csv = csv(&variants);
-        let axes = ["sent, all nodes (bytes)", "model time (s)"];
-        let curves = variants.iter().zip(Tone::ALL.into_iter().cycle());
-        let curves = curves.map(|(variant, tone)| Curve {
-            name: variant.name.clone(),
-            tone,
-            points: variant.means().map(|[time, bytes, _, worst]| [bytes, time, worst]).collect(),
-        });
-        let row = Condition { title, curves: curves.collect() };
-        let svg = figure::draw(axes, "held-out loss, worst node", &[row])?;
-        let files = [("sweep.txt", table), ("sweep.csv", csv), ("sweep.svg", svg)];
+        let svg = figure(&title, &variants)?;
+        let files = [("sweep.txt", table), ("sweep.csv", csv(&variants)), ("sweep.svg", svg)];
         out.write_all(&files)?;
     }
     let good = |variant: &Variant| variant.outcomes.iter().all(|outcome| outcome.verdict.is_good());
     Ok(variants.iter().all(good))
+}
+
+/// The loss of the worst node, by bytes and by time.
+fn figure(title: &str, variants: &[Variant]) -> Result<String> {
+    let chart = |x: Axis, column: usize| {
+        let line = |(variant, color): (&Variant, _)| {
+            let run = variant.means().map(|means| (means[column], means[3])).collect();
+            Line { name: variant.name.clone(), color, runs: vec![run] }
+        };
+        let lines = variants.iter().zip(COLORS.into_iter().cycle()).map(line).collect();
+        Chart {
+            title: title.into(),
+            x,
+            y: Axis::new("held-out loss, worst node"),
+            lines,
+            target: None,
+        }
+    };
+    let bytes = Axis { is_log: true, ..Axis::new("sent, all nodes (bytes)") };
+    chart::svg(&[chart(bytes, 1), chart(Axis::new("model time (s)"), 0)], 2)
 }
 
 fn table(variants: &[Variant]) -> String {

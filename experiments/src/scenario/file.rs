@@ -134,8 +134,8 @@ pub struct GraphKeys {
     pub radius: Option<f64>,
     /// Seed of the random families; default: the seed of the run.
     pub seed: Option<u64>,
-    /// A graph file instead of a family. A relative path starts at the scenario's folder. The file's latencies and
-    /// losses are ignored; `[link]` sets them.
+    /// A graph file instead of a family. A relative path starts at the scenario's folder. With `rumormill`, its
+    /// edges add their delay to that of `[link]`, and can have a higher loss.
     pub file: Option<PathBuf>,
     /// How the exchange rate is divided among edges: `uniform`, `file` or `optimal`. Default: uniform; optimal for `spsa`.
     #[serde(deserialize_with = "some_text")]
@@ -221,8 +221,6 @@ pub struct Compute {
     /// this long per slot, and a backward pass of a whole minibatch twelve times as long.
     #[default(5.0)]
     pub pass_ms: f64,
-    /// Twice `pass_ms`, as older scenarios say it.
-    pub probe_ms: Option<f64>,
     /// Ratio of the fastest node's speed to the slowest node's. Speeds are drawn log-uniformly within it.
     #[default(1.0)]
     pub spread: f64,
@@ -290,8 +288,6 @@ pub struct TaskKeys {
     /// Rows per minibatch, which a node draws once per round (for rumormill; see `vector.batch`).
     #[default(256)]
     pub batch: u32,
-    /// A key of older scenarios, which is ignored.
-    pub epsilon_log2: Option<i64>,
 }
 
 /// Settings of the rumormill algorithm.
@@ -352,10 +348,6 @@ pub struct RunKeys {
     /// Model seconds that a round waits for records before a node closes it without them.
     #[default(3.0)]
     pub patience_s: f64,
-    /// A key of older scenarios, which is ignored.
-    pub probes_per_round: Option<i64>,
-    /// A key of older scenarios, which is ignored.
-    pub block: Option<i64>,
 }
 
 impl RunKeys {
@@ -530,19 +522,6 @@ impl Scenario {
         }
         let mut scenario: Scenario =
             toml::from_str(&text).map_err(|error| Usage(format!("{shown}: {error}")))?;
-        if let Some(probe_ms) = scenario.compute.probe_ms {
-            scenario.compute.pass_ms = probe_ms / 2.0;
-        }
-        let RunKeys { probes_per_round, block, .. } = scenario.run;
-        for (key, value) in [
-            ("run.probes_per_round", probes_per_round),
-            ("run.block", block),
-            ("task.epsilon_log2", scenario.task.epsilon_log2),
-        ] {
-            value.inspect(|_| {
-                eprintln!("warning: {shown}: {key} is ignored, because the nodes choose it")
-            });
-        }
         let folder = path.parent().unwrap_or(Path::new(""));
         if let Some(file) = &mut scenario.graph.file {
             *file = folder.join(&*file);

@@ -1,7 +1,7 @@
 //! `rumormill-lab sim`: simulates a whole network in one thread, described by a file.
 //!
 //! - [`scenario`] is the file, and [`plan`] a scenario that was checked.
-//! - [`records`] drives the daemon's own protocol values through [`rumormill_simulator::network`].
+//! - [`records`] drives the daemon's own protocol values with [the runner of `study`](rumormill_node::study::simulated).
 //! - [`vectors`] drives all other methods through [`crate::baselines::driver`].
 //! - Both give a [`trace::Sample`] at regular model times. [`plot`] draws the samples from the CSV alone.
 //!
@@ -26,6 +26,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result};
 use clap::Args;
+use rumormill_node::study::pool::parallel;
 use serde_json::json;
 
 use crate::support::results::ResultFolder;
@@ -184,12 +185,13 @@ pub fn prepare(args: &SimArgs) -> Result<(Plan, Vec<u64>), Usage> {
     Ok((plan, seeds))
 }
 
-/// Runs a scenario for several seeds.
+/// Runs a scenario for several seeds, on all cores.
 ///
 /// # Errors
 /// If the input is wrong in a way that [`prepare`] did not find.
 pub fn simulate(plan: &Plan, seeds: &[u64]) -> Result<Vec<SeedRun>> {
-    seeds.iter().map(|&seed| simulate_seed(plan, seed)).collect()
+    let cores = std::thread::available_parallelism().map_or(1, usize::from);
+    parallel(cores, seeds, |&seed| simulate_seed(plan, seed))
 }
 
 /// Runs a scenario for one seed. Logs progress on stderr now and then, and the verdict at the end.

@@ -13,11 +13,11 @@ use rumormill::fault::{Fault, FaultKind};
 use rumormill::model::objective::{ModelSpec, Objective, TableModel};
 use rumormill::model::params::State;
 use rumormill::run::manifest::{MethodKind, usual_rounds_per_height};
+use rumormill_node::description::graph;
 use rumormill_simulator::network::Action;
-use rumormill_topology::Topology;
 use rumormill_topology::family::{Family, Parameters, generate};
-use rumormill_topology::format::{Format, parse};
 use rumormill_topology::rate::{RateScheme, probabilities};
+use rumormill_topology::{Edge, Topology};
 
 use super::Usage;
 use crate::scenario::file::{Algorithm, ChurnAction, Latency, Scenario};
@@ -114,6 +114,15 @@ impl Plan {
         load: &dyn Fn() -> Result<Workload, String>,
     ) -> Result<Plan, String> {
         let file = scenario.graph.file.as_deref().map(read_graph).transpose()?;
+        let is_impaired = |edge: &Edge| edge.latency_ms.or(edge.loss).is_some();
+        if scenario.algorithm != Algorithm::Rumormill
+            && file.iter().flat_map(Topology::edges).any(is_impaired)
+        {
+            eprintln!(
+                "warning: latency_ms and loss of edges have no effect on {}; set [link]",
+                scenario.algorithm
+            );
+        }
         let nodes = match (scenario.nodes, &file) {
             (Some(nodes), Some(graph)) if nodes != graph.node_count() => {
                 return Err(format!(
@@ -318,18 +327,11 @@ pub(super) fn clock_seed(seed: u64, node: usize) -> [u8; 32] {
 }
 
 fn read_graph(path: &Path) -> Result<Topology, String> {
-    let named = |problem: String| format!("graph.file: {}: {problem}", path.display());
-    let text = std::fs::read_to_string(path).map_err(|error| named(error.to_string()))?;
-    let format = Format::from_path_suffix(&path.to_string_lossy());
-    let parsed = parse(&text, format).map_err(|error| named(error.to_string()))?;
-    parsed.topology.require_connected().map_err(|error| named(error.to_string()))?;
-    if parsed.topology.edges().iter().any(|edge| edge.latency_ms.or(edge.loss).is_some()) {
-        eprintln!(
-            "warning: {}",
-            named("latency_ms and loss of edges have no effect here; set [link]".into())
-        );
-    }
-    Ok(parsed.topology)
+    let topology = graph::read(path, None).map_err(|error| format!("graph.file: {error:#}"))?;
+    topology
+        .require_connected()
+        .map_err(|error| format!("graph.file: {}: {error}", path.display()))?;
+    Ok(topology)
 }
 
 fn check_node(key: &str, node: usize, nodes: usize) -> Result<(), String> {

@@ -1,11 +1,11 @@
 //! A run of the rumormill algorithm: the daemon's own protocol values on the simulated network.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::ControlFlow;
 
 use anyhow::Result;
 use rumormill::aggregation::Rule;
 use rumormill::base::id::{Height, Round};
-use rumormill::base::keys::Keys;
 use rumormill::base::sample::KeyedRng;
 use rumormill::base::time::Time;
 use rumormill::data::shard::Shards;
@@ -20,10 +20,10 @@ use rumormill::spsa::size;
 use rumormill::subspace::calibrate::{RangeTest, scales};
 use rumormill::subspace::learning_rate::StepChoice;
 use rumormill::subspace::projected_gradient::Gradient;
-use rumormill_node::study::simulated::{Network, observe, sabotage};
-use rumormill_node::verdict::outcome::Outcome;
-use rumormill_simulator::network::{Simulation, founders};
-use rumormill_simulator::trainer::{LearningTask, ModelTrainer, NodeSpec};
+use rumormill_node::study::simulated::{Blueprint, Course, Member, Network, id, observe};
+use rumormill_node::verdict::outcome::{End, Outcome};
+use rumormill_simulator::network::founders;
+use rumormill_simulator::trainer::LearningTask;
 use rumormill_topology::Topology;
 use rumormill_topology::rate::exchanges_per_gradient;
 
@@ -33,9 +33,6 @@ use super::{SeedRun, Usage, Verdict};
 
 /// Model seconds after which a run that does not end by itself has failed: one day.
 const TIME_LIMIT_S: f64 = 86_400.0;
-
-/// Model seconds without a gradient or a certificate after which a run has failed, if nothing more is planned.
-const STANDSTILL_S: f64 = 1_800.0;
 
 /// Seconds that a finished node waits for others. It is long, because partitions may be long.
 const LINGER_S: f64 = 3_600.0;
@@ -115,12 +112,7 @@ fn prepare(plan: &Plan, seed: u64) -> Result<(Manifest, State), Usage> {
 }
 
 /// The local settings of every node.
-fn configs(
-    plan: &Plan,
-    seed: u64,
-    keys: &[Keys],
-    topology: &Topology,
-) -> Result<Vec<Config>, String> {
+fn configs(plan: &Plan, seed: u64, topology: &Topology) -> Result<Vec<Config>, String> {
     let run = &plan.scenario.run;
     let parts = plan.probabilities(topology)?;
     let edges = topology.edge_count() as f64;
@@ -131,7 +123,7 @@ fn configs(
         Config {
             clock_seed: clock_seed(seed, node),
             edge_rate: EdgeRate::PerRound(run.exchanges_per_round.max(least)),
-            edge_shares: shares.map(|(other, part)| (keys[other].id(), part * edges)).collect(),
+            edge_shares: shares.map(|(other, part)| (id(other), part * edges)).collect(),
             gradient: run.gradient().for_node(node),
             clock: GradientClock::of(run.method),
             patience: Time::from_secs_f64(run.patience_s),
@@ -158,26 +150,20 @@ pub(crate) fn network_of(
     let wrong = |problem| plan.usage(problem);
     let scenario = &plan.scenario;
     let topology = plan.topology(seed).map_err(wrong)?;
-    let keys: Vec<Keys> = (0..plan.nodes as u64).map(Keys::simulated).collect();
     let (objective, flipped) = (plan.objective.clone(), plan.flipped.clone());
-    let subject = LearningTask { objective, flipped, population: plan.dataset.train.rows(), base };
-    let configs = configs(plan, seed, &keys, &topology).map_err(wrong)?;
-    let rows = plan.rows(seed);
-    let pupils = keys.iter().zip(rows).zip(&plan.lies);
-    let pupils = pupils.map(|((keys, rows), &lie)| NodeSpec { id: keys.id(), rows, lie }).collect();
-    let trainer = ModelTrainer::new(&manifest, subject, pupils, scenario.run.auditors, seed);
+    let task = LearningTask { objective, flipped, population: plan.dataset.train.rows(), base };
+    let configs = configs(plan, seed, &topology).map_err(wrong)?;
+    let members = configs.into_iter().zip(plan.rows(seed)).zip(&plan.lies);
+    let members = members.map(|((config, rows), &lie)| Member { config, rows, lie }).collect();
+    let gradients = manifest.rounds_total() * u64::from(manifest.local_steps());
     let link = scenario.link.model();
-    let mut network =
-        Simulation::new(manifest.clone(), configs, topology.ends(), link, seed, trainer);
-    for (node, pass_time) in plan.pass_times(seed).enumerate() {
-        if let Some(lie) = plan.lies[node] {
-            sabotage(&mut network, node, lie.kind);
-        }
-        network.nodes[node].pass_time = pass_time;
+    let auditors = scenario.run.auditors;
+    let mut network = Blueprint { manifest, task, topology, link, members, auditors }.network();
+    for (node, pass_time) in network.nodes.iter_mut().zip(plan.pass_times(seed)) {
+        node.pass_time = pass_time;
     }
     plan.actions().into_iter().for_each(|(time, action)| network.plan(time, action));
     if let Some(presence) = scenario.compute.presence {
-        let gradients = manifest.rounds_total() * u64::from(manifest.local_steps());
         let span_s = gradients as f64 * 12.0 * scenario.compute.pass_ms / 1000.0;
         let rng = &mut KeyedRng::from_seed("rumormill v21 presence", seed, 0);
         presence.plan(&mut network, &Vec::from_iter(plan.honest()), span_s, rng);
@@ -187,8 +173,8 @@ pub(crate) fn network_of(
 
 /// Runs a seed as `rumormill study` does: without a trace, and with the treatment of each node.
 pub(crate) fn outcome(plan: &Plan, seed: u64) -> Result<Outcome, Usage> {
-    let limit = std::time::Duration::from_secs_f64(STANDSTILL_S);
-    Ok(observe(&mut network(plan, seed)?, &Vec::from_iter(plan.honest()), limit, &|| false))
+    let honest: Vec<usize> = plan.honest().collect();
+    Ok(observe(&mut network(plan, seed)?, &honest, Course::new(&honest).standstill))
 }
 
 /// Runs a seed. `watch` gets every sample.
@@ -201,33 +187,33 @@ pub fn run(plan: &Plan, seed: u64, watch: &mut dyn FnMut(&Sample)) -> Result<See
         eprintln!("warning: {problem}");
     }
     let mut trainer = Trainer::default();
-    let span = plan.scenario.sample_s.unwrap_or(1.0);
-    let end = plan.scenario.time_s.unwrap_or(TIME_LIMIT_S);
-    let mut samples: Vec<Sample> = Vec::new();
-    let mut moved_s = 0.0;
-    let verdict = loop {
-        let time = (samples.len() as f64 * span).min(end);
-        let idle = network.run(Time::from_secs_f64(time));
-        let done = idle || is_settled(plan, &network);
+    let honest: Vec<usize> = plan.honest().collect();
+    let course = Course {
+        slice_s: plan.scenario.sample_s.unwrap_or(1.0),
+        until_s: plan.scenario.time_s.unwrap_or(TIME_LIMIT_S),
+        ..Course::new(&honest)
+    };
+    network.run(Time::ZERO);
+    let mut samples = vec![sample(plan, &network, 0.0, &mut trainer)];
+    let mut has_diverged = false;
+    let end = course.follow(&mut network, |network, look| {
         // The last sample of a finished run is taken at its last event.
-        let time = if done { network.now.as_secs_f64() } else { time };
-        let sample = sample(plan, &network, time, &mut trainer);
+        let time_s = if look.is_over { network.now.as_secs_f64() } else { look.seconds };
+        let sample = sample(plan, network, time_s, &mut trainer);
         watch(&sample);
-        let moved = samples.last().is_none_or(|last| {
-            (last.work, last.rounds, last.up) != (sample.work, sample.rounds, sample.up)
-        });
-        if moved || network.is_planned() {
-            moved_s = time;
-        }
         samples.push(sample);
-        if up(plan, &network).any(|node| network.trainer.is_out_of_range(node))
-            || (sample.up > 0 && !sample.is_finite())
-        {
-            break Verdict::Diverged;
-        }
-        if done || time >= end || time - moved_s > STANDSTILL_S {
-            break verdict(plan, &network, done);
-        }
+        has_diverged = look.up.iter().any(|&node| network.trainer.is_out_of_range(node))
+            || (sample.up > 0 && !sample.is_finite());
+        if has_diverged { ControlFlow::Break(()) } else { ControlFlow::Continue(()) }
+    });
+    let is_up = up(plan, &network).next().is_some();
+    let verdict = match end {
+        _ if has_diverged => Verdict::Diverged,
+        End::Diverged => Verdict::Diverged,
+        End::Finished => Verdict::Agreed,
+        End::Split => Verdict::Differ(end.to_string()),
+        End::Stopped if plan.scenario.time_s.is_some() && is_up => verdict_so_far(plan, &network),
+        End::Stopped | End::Stalled => Verdict::Unfinished(course.missing(&network)),
     };
     report_news(plan, &network, seed);
     report_pace(plan, &network, seed);
@@ -294,22 +280,9 @@ fn protocols<'a>(plan: &Plan, network: &'a Network) -> impl Iterator<Item = &'a 
     up(plan, network).map(|node| network.protocol(node))
 }
 
-/// Number of different chains among the honest nodes that are up.
-fn chains(plan: &Plan, network: &Network) -> usize {
-    BTreeSet::from_iter(protocols(plan, network).map(|protocol| protocol.digest().0)).len()
-}
-
 /// Number of different models among the honest nodes that are up.
 fn models(plan: &Plan, network: &Network) -> usize {
     BTreeSet::from_iter(up(plan, network).map(|node| network.trainer.state(node).hash())).len()
-}
-
-/// Whether all honest nodes that are up have finished with the same digest, and nothing more is planned.
-///
-/// The rest of the run would only be waiting for nodes that are gone.
-fn is_settled(plan: &Plan, network: &Network) -> bool {
-    let finished = protocols(plan, network).all(Protocol::is_finished);
-    finished && chains(plan, network) == 1 && !network.is_planned()
 }
 
 /// Loss and accuracy of known models. Nodes that wait keep the same model for a long time.
@@ -359,41 +332,22 @@ fn sample(plan: &Plan, network: &Network, time_s: f64, trainer: &mut Trainer) ->
     }
 }
 
-/// Whether honest nodes agree.
-///
-/// If all rounds are done, their whole chains and models are compared. If the time is up before, their chains are
-/// compared up to the last height that all have certified.
-fn verdict(plan: &Plan, network: &Network, done: bool) -> Verdict {
-    let nodes: Vec<usize> = up(plan, network).collect();
-    if nodes.is_empty() {
-        return Verdict::Unfinished("no honest node is up".into());
-    }
-    let unfinished = nodes.iter().find(|&&node| !network.protocol(node).is_finished());
-    if let (Some(&node), true) = (unfinished, done || plan.scenario.time_s.is_none()) {
-        let missing = network.protocol(node).missing();
-        return Verdict::Unfinished(format!("node {node} is not through: {missing}"));
-    }
-    let differ = |what: &str| Verdict::Differ(format!("honest nodes differ in their {what}"));
-    if unfinished.is_some() {
-        let certified = protocols(plan, network).map(Protocol::certified).min();
-        let digests: BTreeSet<_> = nodes
-            .iter()
-            .filter_map(|&node| {
-                network.nodes[node].events.iter().rev().find_map(|(_, event)| match event {
-                    Event::Certified { height: Height(height), digest, .. }
-                        if Some(height + 1) == certified =>
-                    {
-                        Some(digest.0)
-                    }
-                    _ => None,
-                })
-            })
-            .collect();
-        return if digests.len() > 1 { differ("certified chains") } else { Verdict::Agreed };
-    }
-    match (chains(plan, network), models(plan, network)) {
-        (1, 1) => Verdict::Agreed,
-        (1, _) => differ("models"),
-        _ => differ("chains"),
+/// Whether the honest nodes agree up to the last height that all have certified.
+fn verdict_so_far(plan: &Plan, network: &Network) -> Verdict {
+    let certified = protocols(plan, network).map(Protocol::certified).min();
+    let digest = |node: usize| {
+        network.nodes[node].events.iter().rev().find_map(|(_, event)| match event {
+            Event::Certified { height: Height(height), digest, .. }
+                if Some(height + 1) == certified =>
+            {
+                Some(digest.0)
+            }
+            _ => None,
+        })
+    };
+    if up(plan, network).filter_map(digest).collect::<BTreeSet<_>>().len() > 1 {
+        Verdict::Differ("honest nodes differ in their certified chains".into())
+    } else {
+        Verdict::Agreed
     }
 }

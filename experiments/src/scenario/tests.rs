@@ -406,15 +406,16 @@ fn spoiled_scenarios_are_read_or_refused() {
 }
 
 #[test]
-fn keys_of_older_scenarios_are_read() {
+fn the_delay_of_a_graphs_edge_counts_as_in_a_study() {
     let folder = folder();
-    let path = folder.path().join("old.toml");
-    fs::write(
-        &path,
-        "compute.probe_ms = 30\ntask.epsilon_log2 = -8\nrun = { probes_per_round = 8, block = 64 }",
-    )
-    .unwrap();
-    assert_eq!(file::Scenario::read(&path).unwrap().compute.pass_ms, 15.0);
+    let time_s = |attributes: &str| {
+        fs::write(folder.path().join("line.txt"), format!("a b {attributes}\nb c\n")).unwrap();
+        let text =
+            format!("{SHORT}[graph]\nfile = \"line.txt\"\n[task]\ndata = \"data.csv\"\nbatch = 8");
+        let (plan, seeds) = prepared(folder.path(), &text).unwrap();
+        simulate(&plan, &seeds).unwrap()[0].last().time_s
+    };
+    assert!(time_s("{\"latency_ms\": 500}") > 2.0 * time_s(""));
 }
 
 /// A run of the sparse method: `run` has more keys of that table, and `more` has other tables. Returns the loss and the time at its end.

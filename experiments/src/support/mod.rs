@@ -1,7 +1,6 @@
 //! Files and statistics, for all experiments.
 
 pub mod data;
-pub(crate) mod figure;
 pub(crate) mod program;
 pub(crate) mod results;
 pub(crate) mod statistics;

@@ -107,7 +107,10 @@ impl Graph {
 }
 
 /// Reads a graph from a file, and warns of what is odd in it.
-pub(crate) fn read(path: &Path, format: Option<Format>) -> Result<Topology> {
+///
+/// # Errors
+/// The file is missing, too long, or no graph.
+pub fn read(path: &Path, format: Option<Format>) -> Result<Topology> {
     let name = || format!("cannot read topology {}", path.display());
     anyhow::ensure!(
         path.exists(),

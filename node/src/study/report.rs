@@ -9,6 +9,7 @@ use rumormill_topology::format::escape_xml as escape;
 use super::answer::{Answer, CaseLine, LEFT_OUT, liars_text};
 use super::design::Design;
 use super::trial::{Case, Kind};
+use crate::daemon::report::chart;
 use crate::daemon::report::measure::Measure;
 use crate::verdict::criterion::Grade;
 use crate::verdict::figures::{self, Cell, Series};
@@ -81,10 +82,10 @@ fn main_case(
     let mut rows = String::new();
     for scores in &answer.scores {
         let color = match scores.run {
-            Kind::Clean => figures::GRAY,
-            Kind::Silent => figures::GREEN,
-            Kind::Attacked => figures::BLUE,
-            Kind::Undefended => figures::RED,
+            Kind::Clean => chart::GRAY,
+            Kind::Silent => chart::GREEN,
+            Kind::Attacked => chart::BLUE,
+            Kind::Undefended => chart::RED,
         };
         series.push(Series {
             name: scores.run.name(design.criterion.has_liars),

@@ -3,7 +3,8 @@
 use rumormill_topology::Topology;
 use serde::{Deserialize, Serialize};
 
-use super::spent::{self, Spent, value_at};
+use super::spent::{self, Spent};
+use crate::daemon::report::chart::value_at;
 use crate::daemon::report::point::Point;
 use crate::daemon::report::summary::NodeSummary;
 use crate::daemon::report::treatment::{FailedTest, Treatment};

@@ -2,6 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 
+use crate::daemon::report::chart::value_at;
 use crate::daemon::report::point::Point;
 
 /// What a run has spent so far. Bytes and exchanges are those of an average node.
@@ -34,16 +35,6 @@ impl Spent {
             exchanges: (self.exchanges * 10.0).round() / 10.0,
         }
     }
-}
-
-/// The value of a curve at `x`, between its points. Beyond its ends, it keeps their values.
-pub(crate) fn value_at(curve: &[(f64, f64)], x: f64) -> Option<f64> {
-    let after = curve.partition_point(|(at, _)| *at <= x);
-    let &(from, before) = curve.get(after.saturating_sub(1))?;
-    Some(match curve.get(after) {
-        Some(&(to, next)) if to > from => before + (next - before) * (x - from) / (to - from),
-        _ => before,
-    })
 }
 
 /// What a node's `counter` has added since its first point, by round. It begins anew when the node
@@ -84,14 +75,6 @@ pub(crate) fn of_nodes(first: &[Point], all: &[&[Point]]) -> Vec<Spent> {
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn a_curve_is_linear_between_its_points_and_flat_beyond_them() {
-        let curve = [(2.0, 0.25), (6.0, 0.75), (8.0, 0.5), (8.0, 1.0)];
-        let values = [0.0, 4.0, 8.0, 9.0].map(|x| value_at(&curve, x).unwrap());
-        assert_eq!(values, [0.25, 0.5, 1.0, 1.0]);
-        assert_eq!(value_at(&[], 1.0), None);
-    }
 
     #[test]
     fn nodes_are_merged_by_rounds_and_a_restart_loses_nothing() {

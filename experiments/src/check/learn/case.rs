@@ -7,7 +7,6 @@ use anyhow::{Context, Result, ensure};
 use clap::Parser;
 use rumormill::base::id::Origin;
 use rumormill::base::sample::KeyedRng;
-use rumormill::base::time::Time;
 use rumormill::fault::FaultKind;
 use rumormill::model::objective::{Scratch, Split};
 use rumormill::run::manifest::PROBES;
@@ -18,6 +17,7 @@ use rumormill_node::daemon::report::findings::FindingLine;
 use rumormill_node::daemon::report::summary::{NodeSummary, Passes};
 use rumormill_node::description::RunDescription;
 use rumormill_node::prepare::prepared::Prepared;
+use rumormill_node::study::simulated::Course;
 use rumormill_simulator::network::founders;
 use rumormill_topology::family::Family;
 
@@ -32,9 +32,6 @@ const LIES: [FaultKind; 9] = {
     use FaultKind::*;
     [SignFlip, ScaledSignFlip, Zero, Random, LargestOpposing, Foe, Alie, Mimic, LabelFlip]
 };
-
-/// Model seconds after which a run has failed.
-pub(super) const LIMIT_S: f64 = 86_400.0;
 
 /// A run to be tried.
 pub(super) struct Case {
@@ -148,13 +145,11 @@ impl Case {
         let mut network =
             records::network_of(&plan, self.seed, run.manifest.clone(), run.task.base.clone())?;
         (network.passes_frames, network.keeps_logs) = (true, false);
-        network.run(Time::from_secs_f64(LIMIT_S));
+        let honest: Vec<usize> = plan.honest().collect();
+        Course::new(&honest).finish(&mut network)?;
         let mut work = Vec::new();
-        for node in plan.honest() {
-            let protocol = network.nodes[node].protocol.as_ref().context("a node is down")?;
-            ensure!(protocol.is_finished(), "node {node} is not through: {}", protocol.missing());
-            ensure!(network.trainer.state(node) == network.trainer.state(0), "the models differ");
-            let stats = protocol.stats();
+        for node in honest {
+            let stats = network.protocol(node).stats();
             work.push((
                 Passes {
                     forward: stats.forward,
@@ -164,7 +159,7 @@ impl Case {
                 stats.slots,
             ));
         }
-        let state = network.nodes[0].protocol.as_ref().context("a node is down")?.state();
+        let state = network.protocol(0).state();
         let quality =
             plan.objective.quality(network.trainer.state(0), Split::Test, &mut Scratch::default());
         let members = state.roster().ids().map(|(origin, _)| origin);

@@ -3,10 +3,9 @@
 use std::path::Path;
 use std::sync::Arc;
 
-use anyhow::{Context, Result, ensure};
+use anyhow::{Context, Result};
 use ndarray::{Axis, concatenate};
 use rumormill::base::sample::KeyedRng;
-use rumormill::base::time::Time;
 use rumormill::data::balance::{Balance, class_counts};
 use rumormill::data::cells::Columns;
 use rumormill::data::founders::Founder;
@@ -24,9 +23,10 @@ use rumormill_node::config::gradient::GradientChoice;
 use rumormill_node::config::look::look;
 use rumormill_node::description::FoundersRows;
 use rumormill_node::prepare::prepared::Prepared;
+use rumormill_node::study::simulated::Course;
 use rumormill_simulator::network::founders;
 
-use super::case::{LIMIT_S, run_args};
+use super::case::run_args;
 use super::machines::{self, Fared};
 use super::rivals::Rival;
 use super::site::Site;
@@ -240,13 +240,12 @@ impl Sites {
             machines::draw(&mut network, &rows, rng);
         }
         (network.passes_frames, network.keeps_logs) = (true, false);
-        network.run(Time::from_secs_f64(LIMIT_S));
+        let all: Vec<usize> = (0..plan.nodes).collect();
+        Course::new(&all).finish(&mut network)?;
         let mut gradients = 0;
         let mut probes = Vec::new();
-        for (index, node) in network.nodes.iter().enumerate() {
-            let protocol = node.protocol.as_ref().context("a node is down")?;
-            ensure!(protocol.is_finished(), "node {index} is not through: {}", protocol.missing());
-            ensure!(network.trainer.state(index) == network.trainer.state(0), "the models differ");
+        for index in all {
+            let protocol = network.protocol(index);
             let stats = protocol.stats();
             // A record of SPSA stands for a gradient.
             let records = run.manifest.spsa.map(|_| protocol.training().round().0);
@@ -255,7 +254,7 @@ impl Sites {
                 probes.push((index, stats.slots.saturating_sub(stats.dropped)));
             }
         }
-        let state = network.nodes[0].protocol.as_ref().context("a node is down")?.state();
+        let state = network.protocol(0).state();
         let attendances = state.roster().ids().map(|(origin, _)| state.attendance_of(origin));
         Ok(Ended {
             model: network.trainer.state(0).clone(),

@@ -13,6 +13,7 @@ use rumormill::model::objective::{ModelSpec, TensorSpec};
 use rumormill::run::manifest;
 use rumormill::sparse::adamw::usual_rate;
 use rumormill::subspace::learning_rate::StepChoice;
+use rumormill_node::daemon::report::chart::{self, Color};
 use rumormill_topology::family::Family;
 
 use super::table::Finished;
@@ -23,7 +24,6 @@ use crate::scenario::file::{
 use crate::scenario::plan::{Plan, Workload};
 use crate::scenario::trace::Sample;
 use crate::scenario::{SeedRun, simulate_seed};
-use crate::support::figure::Tone;
 
 /// Links between all nodes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
@@ -130,12 +130,12 @@ impl Method {
     }
 
     /// The color in the figure: rumormill, other methods that send projected gradients, and methods that send vectors.
-    pub(crate) fn tone(self) -> Tone {
+    pub(crate) fn color(self) -> Color {
         use Method::{Backprop, Decomfl, JustOneByte, Mixed, Probe, Seedflood, Sparse, Spsa};
         match self {
-            Sparse | Backprop | Mixed | Probe | Spsa => Tone::Blue,
-            JustOneByte | Decomfl | Seedflood => Tone::Orange,
-            _ => Tone::Gray,
+            Sparse | Backprop | Mixed | Probe | Spsa => chart::BLUE,
+            JustOneByte | Decomfl | Seedflood => chart::RED,
+            _ => chart::GRAY,
         }
     }
 

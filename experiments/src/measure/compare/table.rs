@@ -5,10 +5,10 @@ use std::fmt::{self, Write as _};
 
 use anyhow::{Context, Result, ensure};
 use clap::ValueEnum;
+use rumormill_node::daemon::report::chart::{self, Axis, Chart, Line};
 
 use super::cell::{Cell, Fixed, LinkName, Method};
 use crate::scenario::file::name_of;
-use crate::support::figure::{self, Condition, Curve};
 use crate::support::statistics::grouped;
 
 /// A finished cell.
@@ -244,23 +244,30 @@ pub fn markdown(finished: &[Finished]) -> String {
 /// # Errors
 /// If the drawing library fails.
 pub fn figure(finished: &[Finished]) -> Result<String> {
-    let curve = |result: &&Finished| {
+    let line = |result: &Finished, column: usize| {
         // Until the first update nothing has changed. These points would only stretch the axis.
         let is_new = |point: &[f64; 3]| point[2] != result.points[0][2];
         let begun =
             result.points.iter().position(is_new).unwrap_or(result.points.len().saturating_sub(1));
-        let points = result.points[begun..].iter();
-        Curve {
-            name: result.cell.method.title().into(),
-            tone: result.cell.method.tone(),
-            points: points.map(|[bytes, time, value]| [*bytes, *time, 100.0 * value]).collect(),
-        }
+        let run = result.points[begun..].iter().map(|point| (point[column], 100.0 * point[2]));
+        let method = result.cell.method;
+        Line { name: method.title().into(), color: method.color(), runs: vec![run.collect()] }
     };
-    let rows: Vec<Condition> = groups(finished)
-        .into_iter()
-        .map(|(title, best)| Condition { title, curves: best.iter().map(curve).collect() })
-        .collect();
-    figure::draw(["sent per node (bytes)", "model time (s)"], "accuracy, %", &rows)
+    let mut charts = Vec::new();
+    for (title, best) in groups(finished) {
+        let bytes = Axis { is_log: true, ..Axis::new("sent per node (bytes)") };
+        for (column, x) in [bytes, Axis::new("model time (s)")].into_iter().enumerate() {
+            let lines = best.iter().map(|result| line(result, column)).collect();
+            charts.push(Chart {
+                title: title.clone(),
+                x,
+                y: Axis::new("accuracy, %"),
+                lines,
+                target: None,
+            });
+        }
+    }
+    chart::svg(&charts, 2)
 }
 
 /// Seconds that the simulation took for each method, over all its cells.

@@ -2,10 +2,10 @@
 
 use std::path::Path;
 
-use anyhow::{Result, anyhow};
-use plotters::prelude::*;
+use anyhow::{Context, Result};
 
-use crate::daemon::report::measure::Measure;
+use crate::daemon::report::chart::{self, Axis, BLUE, Chart, GREEN, Line};
+use crate::daemon::report::measure::{Measure, Panel};
 use crate::daemon::report::point::Point;
 
 /// The range of a curve's axis. It has the first, the median and the last value with room around them. So a spike is cut off,
@@ -26,32 +26,21 @@ pub(crate) fn bounds(values: impl Iterator<Item = f64>) -> [f64; 2] {
 /// # Errors
 /// The file cannot be written.
 pub(crate) fn draw(path: &Path, points: &[Point], measure: Measure) -> Result<()> {
-    let area = SVGBackend::new(path, (900, 360)).into_drawing_area();
-    let failed = |error: &dyn std::fmt::Display| anyhow!("cannot draw {}: {error}", path.display());
-    area.fill(&WHITE).map_err(|error| failed(&error))?;
-    let panels = area.split_evenly((1, 2));
-    let end = points.last().map_or(1.0, |last| last.seconds).max(1e-3);
-    let colors = [RGBColor(43, 125, 233), RGBColor(23, 138, 76)];
-    for ((panel, (title, value)), color) in panels.iter().zip(measure.panels()).zip(colors) {
-        let [least, most] = match title == measure.name() {
-            true => [0.0, 1.0],
-            false => bounds(points.iter().map(value)),
-        };
-        let mut chart = ChartBuilder::on(panel)
-            .caption(title, ("sans-serif", 16))
-            .margin(12)
-            .x_label_area_size(32)
-            .y_label_area_size(48)
-            .build_cartesian_2d(0.0..end, least..most)
-            .map_err(|error| failed(&error))?;
-        let mesh = chart.configure_mesh().x_desc("seconds").light_line_style(WHITE).draw();
-        mesh.map_err(|error| failed(&error))?;
-        let line = points.iter().map(|point| (point.seconds, value(point).clamp(least, most)));
-        chart
-            .draw_series(LineSeries::new(line, color.stroke_width(2)))
-            .map_err(|error| failed(&error))?;
-    }
-    area.present().map_err(|error| failed(&error))
+    let panel = |((title, value), color): (Panel, _)| {
+        let range =
+            if title == measure.name() { [0.0, 1.0] } else { bounds(points.iter().map(value)) };
+        let run = points.iter().map(|point| (point.seconds, value(point))).collect();
+        Chart {
+            title: title.into(),
+            x: Axis::new("seconds"),
+            y: Axis { range: Some(range), ..Axis::default() },
+            lines: vec![Line { name: String::new(), color, runs: vec![run] }],
+            target: None,
+        }
+    };
+    let charts: Vec<Chart> = measure.panels().into_iter().zip([BLUE, GREEN]).map(panel).collect();
+    std::fs::write(path, chart::svg(&charts, 2)?)
+        .with_context(|| format!("cannot draw {}", path.display()))
 }
 
 #[cfg(test)]

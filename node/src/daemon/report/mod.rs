@@ -1,6 +1,8 @@
 //! What a node tells its user: status, web page, metrics and its summary.
 
 pub mod api;
+#[cfg(feature = "cli")]
+pub mod chart;
 pub mod classes;
 pub mod control;
 #[cfg(feature = "cli")]

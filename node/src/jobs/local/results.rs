@@ -10,6 +10,7 @@ use serde_json::json;
 use super::plan::LocalPlan;
 use super::report::Summary;
 use crate::config::run_file::RunFile;
+use crate::daemon::report::chart;
 use crate::daemon::report::measure::Measure;
 use crate::daemon::report::point::Point;
 use crate::daemon::report::summary::NodeSummary;
@@ -87,8 +88,8 @@ fn write_experiment(plan: &LocalPlan, summary: &Summary, folder: Option<&Path>) 
     write_atomically(&folder.join(EXPERIMENT), serde_json::to_vec_pretty(&experiment)?)?;
     let Some(baseline) = &verdict.baseline else { return Ok(()) };
     let series = [
-        Series { name: "without faults", color: figures::GRAY, runs: vec![baseline] },
-        Series { name: "with faults", color: figures::RED, runs: vec![&verdict.attacked] },
+        Series { name: "without faults", color: chart::GRAY, runs: vec![baseline] },
+        Series { name: "with faults", color: chart::RED, runs: vec![&verdict.attacked] },
     ];
     write_atomically(
         &folder.join("comparison.svg"),

@@ -12,9 +12,10 @@ use serde_json::json;
 use super::entry::{Comparison, Entry};
 use super::ranking::{COLUMNS, cells, conclusion, worth_of_rates};
 use crate::console::spreadsheet_cell;
+use crate::daemon::report::chart::COLORS;
 use crate::study::args::StudyArgs;
 use crate::study::report::{Files, HEAD};
-use crate::verdict::figures::{self, Axis, COLORS, Series};
+use crate::verdict::figures::{self, Axis, Series};
 
 /// `curves.csv` has about this number of rounds for each run.
 const ROUNDS_LISTED: u64 = 25;
@@ -79,20 +80,17 @@ fn section(
     }
     writeln!(text, "</table></div>\n<p class=note>{}</p>", escape(&legend(comparison)))?;
 
-    let labels: Vec<String> = case.iter().map(|entry| entry.label()).collect();
+    let label = |entry: &&Entry| format!("{}, {}", entry.name, entry.graph.rates);
+    let labels: Vec<String> = case.iter().map(label).collect();
     let mut series = Vec::new();
     for ((entry, name), color) in case.iter().zip(&labels).zip(COLORS.into_iter().cycle()) {
         series.push(Series { name, color, runs: entry.outcomes().collect() });
     }
     text += "<div class=plots>\n";
     for (stem, axis) in [("time", Axis::Seconds), ("bytes", Axis::Bytes)] {
-        // More lines than colors could not be told apart.
-        for (number, series) in (1..).zip(series.chunks(COLORS.len())) {
-            let plot = figures::curves(series, comparison.measure, axis, Some(comparison.target))?;
-            let part = if case.len() > COLORS.len() { format!("-{number}") } else { String::new() };
-            writeln!(text, "<figure>{plot}</figure>")?;
-            files.push((format!("{stem}{suffix}{part}.svg"), plot.into()));
-        }
+        let plot = figures::curves(&series, comparison.measure, axis, Some(comparison.target))?;
+        writeln!(text, "<figure>{plot}</figure>")?;
+        files.push((format!("{stem}{suffix}.svg"), plot.into()));
     }
     text += "</div>\n<p class=note>A line is the mean of the seeds, and its band reaches from the \
              worst one to the best. The dashed line is the target.</p>\n<div class=graphs>\n";
