@@ -139,4 +139,6 @@ def study(server: Server, faulty: Any, attacks: Any, rules: Any, flags: dict[str
     with suppress(FileNotFoundError), open(os.path.join(result["folder"], "runs.csv"), encoding="utf-8") as table:
         runs = [{name: cell(name, text) for name, text in row.items()} for row in csv.DictReader(table)]
     compared = {name: result[name] for name in ("conclusion", "networks") if name in result}
-    return Study(result.get("grade"), result.get("variants", []), runs, result["finished"], result["folder"], **compared)
+    return Study(
+        result.get("grade"), result.get("variants", []), runs, result["finished"], result["folder"], **compared
+    )
