@@ -1,4 +1,4 @@
-//! Compares MoNNA with its reference program, and with the combined protocol's aggregation and baseline rules.
+//! Compares MoNNA with its reference program, and with baseline rules.
 //!
 //! There are 26 nodes, 5 of them faulty. They train a 784-100-10 perceptron on MNIST, split by Dirichlet(1) over
 //! labels. The batch is 25, the momentum 0.99 and the step 0.75/(1 + ⌊t/50⌋). All rules face the same attacks.
@@ -38,18 +38,12 @@ struct Matchup {
     reference: &'static [f64],
 }
 
-const ROWS: [Matchup; 11] = [
+const ROWS: [Matchup; 5] = [
     Matchup { fault: Threat::None, scheme: Defense::Average, reference: &[87.40, 89.47, 90.23] },
     Matchup { fault: FOE, scheme: Defense::Monna, reference: &[86.45, 85.12, 82.44] },
-    Matchup { fault: FOE, scheme: Defense::Aggregator, reference: &[] },
     Matchup { fault: ALIE, scheme: Defense::Monna, reference: &[85.94, 86.04] },
-    Matchup { fault: ALIE, scheme: Defense::Aggregator, reference: &[] },
-    Matchup { fault: Threat::Adaptive(Attack::Foe), scheme: Defense::Aggregator, reference: &[] },
-    Matchup { fault: Threat::Adaptive(Attack::Alie), scheme: Defense::Aggregator, reference: &[] },
     Matchup { fault: Threat::SignFlip, scheme: Defense::Monna, reference: &[86.32, 86.44, 89.91] },
-    Matchup { fault: Threat::SignFlip, scheme: Defense::Aggregator, reference: &[] },
     Matchup { fault: Threat::LabelFlip, scheme: Defense::Monna, reference: &[86.32, 86.44, 89.91] },
-    Matchup { fault: Threat::LabelFlip, scheme: Defense::Aggregator, reference: &[] },
 ];
 
 impl Matchup {
@@ -62,7 +56,6 @@ fn scheme_name(scheme: Defense<'_>) -> String {
     match scheme {
         Defense::Average => "average".into(),
         Defense::Monna => "MoNNA".into(),
-        Defense::Aggregator => "selection".into(),
         Defense::Rule { rule, .. } => rule.name(),
     }
 }
@@ -74,8 +67,6 @@ fn fault_name(fault: Threat) -> &'static str {
         Threat::LabelFlip => "label flip",
         Threat::Searched(Attack::Alie) => "searched ALIE",
         Threat::Searched(Attack::Foe) => "searched FOE",
-        Threat::Adaptive(Attack::Alie) => "adaptive ALIE",
-        Threat::Adaptive(Attack::Foe) => "adaptive FOE",
         Threat::Fixed(Attack::Alie, _) => "ALIE",
         Threat::Fixed(Attack::Foe, _) => "FOE",
     }
@@ -158,27 +149,29 @@ fn claims(row: &Matchup, outcomes: &[ArenaResult], fault_free: f64, report: &mut
         outcomes.iter().map(|outcome| outcome.worst).fold(f64::INFINITY, f64::min),
         outcomes.iter().map(consensus).fold(0.0, f64::max),
     ));
-    if !row.reference.is_empty() {
-        let theirs = row.reference.iter().enumerate();
-        let below: Vec<String> = theirs
-            .map(|(k, theirs)| (k, theirs - accuracy(outcomes, k)))
-            .filter(|(_, lack)| *lack > 1.5)
-            .map(|(k, lack)| format!("{lack:.1} points below at step {}", (k + 1) * SETUP.span))
-            .collect();
-        let shown =
-            |k: usize| row.reference.get(k).map_or("-".into(), |value| format!("{value:.2}"));
-        report.explained(
-            format!("{}: at or above the reference at steps 50, 100, 150, or within 1.5", row.name()),
-            format!("{:.2} {:.2} {:.2}", accuracy(outcomes, 0), accuracy(outcomes, 1), accuracy(outcomes, 2)),
-            [0, 1, 2].map(shown).join(" "),
-            below.is_empty(),
-            format!(
-                "{}; the reference is one seed, early accuracies of ours vary by {:.1} between seeds",
-                below.join(", "),
-                spread(outcomes.iter().map(|outcome| outcome.accuracy[0])),
-            ),
-        );
-    }
+    let theirs = row.reference.iter().enumerate();
+    let below: Vec<String> = theirs
+        .map(|(k, theirs)| (k, theirs - accuracy(outcomes, k)))
+        .filter(|(_, lack)| *lack > 1.5)
+        .map(|(k, lack)| format!("{lack:.1} points below at step {}", (k + 1) * SETUP.span))
+        .collect();
+    let shown = |k: usize| row.reference.get(k).map_or("-".into(), |value| format!("{value:.2}"));
+    report.explained(
+        format!("{}: at or above the reference at steps 50, 100, 150, or within 1.5", row.name()),
+        format!(
+            "{:.2} {:.2} {:.2}",
+            accuracy(outcomes, 0),
+            accuracy(outcomes, 1),
+            accuracy(outcomes, 2)
+        ),
+        [0, 1, 2].map(shown).join(" "),
+        below.is_empty(),
+        format!(
+            "{}; the reference is one seed, early accuracies of ours vary by {:.1} between seeds",
+            below.join(", "),
+            spread(outcomes.iter().map(|outcome| outcome.accuracy[0])),
+        ),
+    );
     if row.fault != Threat::None {
         let lack = fault_free - end;
         report.explained(
@@ -192,7 +185,7 @@ fn claims(row: &Matchup, outcomes: &[ArenaResult], fault_free: f64, report: &mut
             format!("{lack:.1} points are lost to the attack"),
         );
     }
-    if matches!(row.fault, Threat::Searched(_) | Threat::Adaptive(_)) {
+    if matches!(row.fault, Threat::Searched(_)) {
         let lowest = (1..spans).map(|k| accuracy(outcomes, k)).fold(f64::INFINITY, f64::min);
         report.explained(
             format!("{}: no decline from step 100 on", row.name()),
@@ -202,8 +195,7 @@ fn claims(row: &Matchup, outcomes: &[ArenaResult], fault_free: f64, report: &mut
             ),
             match row.fault {
                 FOE => "85.12 at 100, 82.44 at 150 (MoNNA)",
-                ALIE => "86.04 at 100 (MoNNA)",
-                _ => "none: searched against the aggregation itself",
+                _ => "86.04 at 100 (MoNNA)",
             },
             end >= accuracy(outcomes, 1) && lowest >= accuracy(outcomes, 1) - 0.5,
             "the attack still pulls",
@@ -255,15 +247,14 @@ pub fn rules(data: &Path, seeds: Range<u64>) -> Result<Claims> {
     let sparse = [Mean, Nna { faulty: local }, ClippedSum { faulty: local }];
     let on_complete = complete.into_iter().map(|rule| Defense::Rule { rule, graph: None });
     let on_sparse = sparse.map(|rule| Defense::Rule { rule, graph: Some(&neighbors) });
-    let schemes =
-        [Defense::Monna, Defense::Aggregator].into_iter().chain(on_complete).chain(on_sparse);
+    let schemes = [Defense::Monna].into_iter().chain(on_complete).chain(on_sparse);
 
     let faults = [Threat::SignFlip, Threat::Fixed(Attack::Alie, 1.5), FOE];
     let mut report = Claims::default();
     report.notes.push(format!(
         "784-32-10 perceptron, step {RULES_STEPS}, worst honest node, mean of seeds {seeds:?}; the \
          sparse graph is random regular of degree {DEGREE}, an honest node has at most {local} \
-         faulty neighbors there; FOE is searched against NNA (against the aggregation, for it)"
+         faulty neighbors there; FOE is searched against NNA"
     ));
     report.notes.push("rule, graph: sign flip, ALIE 1.5, searched FOE".into());
     let mut csv = vec!["rule,graph,fault,seed,step,node_0,worst_honest".to_string()];

@@ -159,12 +159,6 @@ impl Gram {
         self.products.len() - 1
     }
 
-    /// The inner product of two honest vectors, each minus the center. The index after the last vector is the
-    /// direction.
-    pub fn product(&self, i: usize, j: usize) -> f64 {
-        self.products[i][j]
-    }
-
     /// The squared distance between an honest vector and the center plus `factor` directions.
     pub fn to_faulty(&self, i: usize, factor: f64) -> f64 {
         let (n, g) = (self.honest(), &self.products);

@@ -1,14 +1,11 @@
 //! Training with faulty nodes in rounds.
 //!
-//! MoNNA, the aggregation of the combined protocol, and baseline rules run on one problem and under the same attacks. Faulty
-//! nodes see every honest node and send the same vector to all nodes. There are three schemes:
+//! MoNNA and baseline rules run on one problem and under the same attacks. Faulty nodes see every
+//! honest node and send the same vector to all nodes. There are two schemes:
 //!
 //! - *MoNNA*: each honest node holds its own half step, those of `n − 2f − 1` random other honest nodes, and those of
 //!   all faulty nodes. It averages the `n − 2f` nearest. This is exactly [`rumormill::baselines::monna`], but all
 //!   distances come from one [`Gram`] matrix per round instead of one pass each.
-//! - *Robust aggregation*: what the combined protocol does on agreed records, here on whole vectors. All nodes hold the same
-//!   model and see the same momenta. [`selected`] weighs them by size, trust and nearest-neighbor mixing. The model
-//!   steps along the weighted mean.
 //! - *Rule*: each honest node replaces its half step by the rule's result on what its neighbors sent.
 
 use std::fs;
@@ -56,9 +53,6 @@ pub enum Threat {
     /// Moves along the attack's direction. The published search finds the factor against nearest-neighbor averaging on
     /// a full list.
     Searched(Attack),
-    /// Moves along the attack's direction. Under [`Defense::Aggregator`] a search finds the factor against the whole
-    /// aggregation; otherwise as [`Threat::Searched`].
-    Adaptive(Attack),
     /// Moves along the attack's direction by a given factor.
     Fixed(Attack, f64),
 }
@@ -70,8 +64,6 @@ pub enum Defense<'a> {
     Average,
     /// Nearest-neighbor averaging of half steps at every node.
     Monna,
-    /// Robust aggregation of momenta on a common model.
-    Aggregator,
     /// A rule on the half steps of the neighbors; the last f nodes are the faulty ones.
     Rule {
         /// The rule. A node's own half step is the first of its list.
@@ -182,7 +174,7 @@ pub fn run(
             curve.consensus.push(group.consensus());
         }
     }
-    let differ = !matches!(scheme, Defense::Average | Defense::Aggregator);
+    let differ = !matches!(scheme, Defense::Average);
     for node in group.nodes.iter().take(if differ { group.nodes.len() } else { 1 }) {
         curve.worst = curve.worst.min(task.accuracy(node.x(), &mut group.scratch));
     }
@@ -270,52 +262,6 @@ impl<'a> Group<'a> {
                 vectors.push(&faulty);
                 combine(&vectors, &weights, &mut self.next);
             }
-            Defense::Aggregator => {
-                let momenta: Vec<&[f64]> = self.nodes.iter().map(Node::momentum).collect();
-                // The momentum follows from the half step: m = (x − half)/step.
-                let zero = vec![0.0; mean.len()];
-                let center = attack::mean(&momenta);
-                let direction = match self.fault {
-                    // Negates the momenta instead of the half steps, because the size alone would reveal negated half steps.
-                    Threat::SignFlip
-                    | Threat::Searched(Attack::Alie)
-                    | Threat::Adaptive(Attack::Alie)
-                    | Threat::Fixed(Attack::Alie, _) => {
-                        self.fault.direction(&momenta, &center, &[], step)
-                    }
-                    // A half step moved by `v` is a momentum moved by `−v/step`.
-                    _ => {
-                        let direction = self.fault.direction(&[], &mean, &self.flipped, step);
-                        direction.iter().map(|value| value / -step).collect()
-                    }
-                };
-                let gram = Gram::new(&momenta, &direction, &zero);
-                let products = |factor| with_copies(&gram, factor, self.setup);
-                let score =
-                    |factor: f64| shift(&gram, factor, &selected(&products(factor), self.setup));
-                let factor = match self.fault {
-                    Threat::Searched(_) => {
-                        let centered = Gram::new(&momenta, &direction, &center);
-                        self.fault.factor(|factor| centered.score(factor, self.setup.faulty))
-                    }
-                    _ => self.fault.factor(score),
-                };
-                let faulty = moved(&center, &direction, factor);
-                let weights = selected(&products(factor), self.setup);
-                let honest = momenta.len();
-                let mut list: Vec<_> = weights[..honest].iter().copied().enumerate().collect();
-                list.push((honest, weights[honest..].iter().sum()));
-                let mut vectors = momenta;
-                vectors.push(&faulty);
-                combine(&vectors, &[list], &mut self.next[..1]);
-                // All half steps started from one model. It now steps along the selected momentum.
-                let (first, node) = (&mut self.next[0], &self.nodes[0]);
-                for ((next, half), m) in first.iter_mut().zip(node.x()).zip(node.momentum()) {
-                    *next = half + step * m - step * *next;
-                }
-                let model = self.next[0].clone();
-                self.next.iter_mut().skip(1).for_each(|next| next.copy_from_slice(&model));
-            }
             Defense::Rule { rule, graph } => {
                 let (.., faulty) = attack();
                 let shared = graph.is_none() && !rule.is_centered();
@@ -352,9 +298,7 @@ impl Threat {
             Threat::None => vec![0.0; mean.len()],
             Threat::SignFlip => mean.iter().map(|value| -2.0 * value).collect(),
             Threat::LabelFlip => flipped.iter().map(|value| -step * value).collect(),
-            Threat::Searched(attack) | Threat::Adaptive(attack) | Threat::Fixed(attack, _) => {
-                attack.direction(half, mean)
-            }
+            Threat::Searched(attack) | Threat::Fixed(attack, _) => attack.direction(half, mean),
         }
     }
 
@@ -362,7 +306,7 @@ impl Threat {
         match self {
             Threat::None | Threat::SignFlip | Threat::LabelFlip => 1.0,
             Threat::Fixed(_, factor) => factor,
-            Threat::Searched(_) | Threat::Adaptive(_) => attack::search(16, score).0,
+            Threat::Searched(_) => attack::search(16, score).0,
         }
     }
 }
@@ -404,117 +348,6 @@ fn nearest_weights(
         }
     }
     weights
-}
-
-/// Inner products of all n momenta. The f copies of the faulty momentum are last.
-///
-/// The Gram matrix must be that of momenta around zero.
-fn with_copies(gram: &Gram, factor: f64, setup: Arena) -> Vec<Vec<f64>> {
-    let honest = setup.nodes - setup.faulty;
-    // The faulty momentum is the mean plus the factor times the direction.
-    let faulty = |i: usize| {
-        let mean = (0..honest).map(|j| gram.product(i, j)).sum::<f64>() / honest as f64;
-        mean + factor * gram.product(i, honest)
-    };
-    let mut products = vec![vec![0.0; setup.nodes]; setup.nodes];
-    let to_direction = faulty(honest);
-    let to: Vec<f64> = (0..honest).map(faulty).collect();
-    let own = to.iter().sum::<f64>() / honest as f64 + factor * to_direction;
-    for i in 0..setup.nodes {
-        for j in 0..setup.nodes {
-            products[i][j] = match (i < honest, j < honest) {
-                (true, true) => gram.product(i, j),
-                (true, false) => to[i],
-                (false, true) => to[j],
-                (false, false) => own,
-            };
-        }
-    }
-    products
-}
-
-/// The squared distance between the selected momentum and the honest mean.
-fn shift(gram: &Gram, factor: f64, weights: &[f64]) -> f64 {
-    let honest = gram.honest();
-    let faulty: f64 = weights[honest..].iter().sum();
-    // Coefficients of the honest momenta and the direction, minus those of the mean.
-    let mut coefficients: Vec<f64> =
-        weights[..honest].iter().map(|weight| weight + (faulty - 1.0) / honest as f64).collect();
-    coefficients.push(faulty * factor);
-    let row = |i: usize| -> f64 {
-        (0..=honest).map(|j| coefficients[i] * coefficients[j] * gram.product(i, j)).sum()
-    };
-    (0..=honest).map(row).sum()
-}
-
-/// Selects momenta by their inner products. Returns the weight of each, including its clipping; the weights before
-/// clipping sum to one.
-///
-/// 1. *Gate*: a momentum longer than [`CLIP`] medians is shortened to that length. A momentum that is [`OUT`] times
-///    longer or shorter than the median is dropped.
-/// 2. *Trust*: the cosine with the sum of the others. Of the `f` lowest, those that lie [`DEVIATIONS`] robust
-///    deviations below the median are dropped.
-/// 3. *Nearest-neighbor mixing*: a momentum's weight is how often it is among the `n − f` nearest of a remaining
-///    momentum.
-pub fn selected(products: &[Vec<f64>], setup: Arena) -> Vec<f64> {
-    let n = products.len();
-    let lengths: Vec<f64> = (0..n).map(|i| products[i][i].max(0.0).sqrt()).collect();
-    let typical = median(lengths.iter().copied());
-    if typical == 0.0 {
-        return vec![1.0 / n as f64; n];
-    }
-    let scale: Vec<f64> =
-        lengths.iter().map(|&length| (CLIP * typical / length.max(typical)).min(1.0)).collect();
-    let g = |i: usize, j: usize| scale[i] * scale[j] * products[i][j];
-    let gated = |&i: &usize| lengths[i] <= OUT * typical && lengths[i] >= typical / OUT;
-    let mut held: Vec<usize> = (0..n).filter(gated).collect();
-
-    let to_all: Vec<f64> =
-        held.iter().map(|&i| held.iter().map(|&j| g(i, j)).sum::<f64>()).collect();
-    let total: f64 = to_all.iter().sum();
-    let mut trust: Vec<(f64, usize)> = held
-        .iter()
-        .zip(&to_all)
-        .map(|(&i, &all)| {
-            let own = g(i, i);
-            let others = (total - 2.0 * all + own).max(f64::MIN_POSITIVE).sqrt();
-            ((all - own) / (own.sqrt() * others), i)
-        })
-        .collect();
-    trust.sort_by(|a, b| a.0.total_cmp(&b.0));
-    let center = median(trust.iter().map(|t| t.0));
-    let spread = 1.4826 * median(trust.iter().map(|t| (t.0 - center).abs()));
-    let floor = center - DEVIATIONS * spread;
-    let distrusted: Vec<usize> =
-        trust.iter().take(setup.faulty).filter(|t| t.0 < floor).map(|t| t.1).collect();
-    held.retain(|i| !distrusted.contains(i));
-
-    let keep = (n - setup.faulty).min(held.len());
-    let mut weights = vec![0.0; n];
-    for &pivot in &held {
-        let mut list: Vec<(f64, usize)> =
-            held.iter().map(|&j| (g(pivot, pivot) - 2.0 * g(pivot, j) + g(j, j), j)).collect();
-        list.sort_by(|a, b| a.0.total_cmp(&b.0));
-        let share = 1.0 / (keep * held.len()) as f64;
-        list[..keep].iter().for_each(|&(_, j)| weights[j] += share);
-    }
-    weights.iter_mut().zip(&scale).for_each(|(weight, scale)| *weight *= scale);
-    weights
-}
-
-/// A momentum counts at most this many median lengths.
-const CLIP: f64 = 2.0;
-/// A momentum that is this many times longer or shorter than the median is dropped.
-const OUT: f64 = 4.0;
-/// A momentum is dropped if its trust is this many robust deviations below the median. A guess: honest nodes with
-/// different labels reach two.
-const DEVIATIONS: f64 = 3.0;
-
-/// The upper median. NaN never occurs, because gradients are finite.
-fn median(values: impl Iterator<Item = f64>) -> f64 {
-    let mut values: Vec<f64> = values.collect();
-    values.sort_by(f64::total_cmp);
-    values[values.len() / 2]
 }
 
 /// CPU seconds of this thread on Linux, otherwise zero. Wall time would include other processes on a busy machine.
@@ -560,46 +393,6 @@ mod tests {
             node.mix(&Vec::from_iter(honest.chain([&faulty[..]; 2])));
             let off = distance(node.x(), &fast[0]);
             assert!(off < 1e-12, "seed {seed}: {off}");
-        }
-    }
-
-    #[test]
-    fn products_with_copies_are_those_of_the_vectors() {
-        let momenta = vectors(3, 9, 40);
-        let momenta: Vec<&[f64]> = momenta.iter().map(Vec::as_slice).collect();
-        let center = attack::mean(&momenta);
-        let direction = Attack::Alie.direction(&momenta, &center);
-        let gram = Gram::new(&momenta, &direction, &[0.0; 40]);
-        let faulty = moved(&center, &direction, -1.3);
-        let mut all = momenta.clone();
-        all.extend([&faulty[..], &faulty[..]]);
-        let products = with_copies(&gram, -1.3, SETUP);
-        for (i, row) in products.iter().enumerate() {
-            for (j, product) in row.iter().enumerate() {
-                let exact: f64 = all[i].iter().zip(all[j]).map(|(a, b)| a * b).sum();
-                assert!((product - exact).abs() < 1e-10, "{i} {j}");
-            }
-        }
-        let weights = selected(&products, SETUP);
-        let mut mean = [vec![0.0; 40]];
-        combine(&all, &[weights.iter().copied().enumerate().collect()], &mut mean);
-        let exact = distance(&mean[0], &center).powi(2);
-        assert!((shift(&gram, -1.3, &weights) - exact).abs() < 1e-10);
-    }
-
-    #[test]
-    fn selection_gives_no_weight_to_negated_and_to_huge_momenta() {
-        let momenta = vectors(5, 9, 200);
-        for factor in [-1.0, 50.0] {
-            let mut all = momenta.clone();
-            let faulty: Vec<f64> = momenta[0].iter().map(|value| factor * value).collect();
-            all.extend([faulty.clone(), faulty]);
-            let dot = |a: &[f64], b: &[f64]| a.iter().zip(b).map(|(a, b)| a * b).sum();
-            let products: Vec<Vec<f64>> =
-                all.iter().map(|a| all.iter().map(|b| dot(a, b)).collect()).collect();
-            let weights = selected(&products, SETUP);
-            assert_eq!(weights[9..], [0.0, 0.0], "{factor}");
-            assert!((weights.iter().sum::<f64>() - 1.0).abs() < 1e-12);
         }
     }
 }
