@@ -132,6 +132,7 @@ impl ChatTemplate {
         add_generation_prompt: bool,
     ) -> Result<String, String> {
         let template = self.environment.get_template(NAME).map_err(|error| explain(&error))?;
+        let messages: Vec<Message> = messages.iter().map(with_thoughts).collect();
         let text = template.render(context! {
             messages => Serde(messages),
             add_generation_prompt,
@@ -142,6 +143,17 @@ impl ChatTemplate {
         });
         text.map_err(|error| explain(&error))
     }
+}
+
+/// The message with its thoughts under the keys that templates read, whichever key its dataset has.
+fn with_thoughts(message: &Message) -> Message {
+    let mut message = message.clone();
+    let keys = ["reasoning_content", "thinking", "reasoning"];
+    if let Some(thoughts) = keys.iter().find_map(|key| message.more.get(*key)).cloned() {
+        message.more.entry("thinking").or_insert_with(|| thoughts.clone());
+        message.more.insert("reasoning_content".into(), thoughts);
+    }
+    message
 }
 
 /// The template that an entry of `tokenizer_config.json` means: a text, or the one named `default` of several.

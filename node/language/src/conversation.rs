@@ -1,15 +1,13 @@
 //! Conversations as tokens, and which tokens are the answers.
 //!
-//! The model's chat template renders the whole conversation. An answer begins where the rendering of the messages before
-//! it ends, with the template's invitation to answer. It ends where the rendering with the answer ends, without the line
-//! breaks there. Some templates write earlier answers in another way than the last one. Then the answer's own text tells
-//! where it is.
+//! The model's chat template renders the whole conversation, and [`Rendered`] finds its answers.
 //!
 //! A model without a template reads the messages one after the other, with a line break between them. Each answer ends
 //! with the model's mark for the end of a text.
 
 use rayon::prelude::*;
 
+use super::answer_span::Rendered;
 use super::chat_template::ChatTemplate;
 use super::data::Tokens;
 use super::folder::Folder;
@@ -34,6 +32,9 @@ pub(super) struct Passage {
     /// Whether the model wrote it.
     pub(super) is_answer: bool,
 }
+
+/// The key of a message's calls of tools.
+const CALLS: &str = "tool_calls";
 
 /// Number of rows that are tokenized together.
 const ROWS: usize = 1 << 12;
@@ -104,6 +105,44 @@ impl Conversations {
         Ok(self.encode(rows)?.sequences.iter().map(|sequence| sequence.len()).collect())
     }
 
+    /// Checks that the model would learn each call of a tool in these rows.
+    ///
+    /// # Errors
+    /// If the template leaves a call out, or refuses its row. The error names the row.
+    pub fn check_calls(&self, rows: &[String]) -> Result<(), LanguageError> {
+        let refusal = rows.par_iter().enumerate().find_map_first(|(index, row)| {
+            let checked = Example::from_row(row).and_then(|example| self.shows_calls(&example));
+            checked.err().map(|problem| LanguageError::Conversation { row: index + 1, problem })
+        });
+        refusal.map_or(Ok(()), Err)
+    }
+
+    /// A call is shown if the rendering differs without it.
+    fn shows_calls(&self, example: &Example) -> Result<(), String> {
+        let tools = tools(example);
+        let render = |messages: &[Message]| match &self.template {
+            Some(template) => template.render_with(tools.as_ref(), messages, false),
+            None => Ok(String::new()),
+        };
+        for (number, message) in example.messages.iter().enumerate() {
+            let calls = message.more.get(CALLS).and_then(serde_json::Value::as_array);
+            if !message.is_answer() || calls.is_none_or(Vec::is_empty) {
+                continue;
+            }
+            let whole = render(&example.messages)?;
+            let mut without = example.messages.clone();
+            without[number].more.remove(CALLS);
+            if render(&without).is_ok_and(|text| text == whole) {
+                return Err(format!(
+                    "the chat template does not show the {CALLS} of message {}, so the model would not \
+                     learn them; take a model that knows tools, or write the calls as text",
+                    number + 1
+                ));
+            }
+        }
+        Ok(())
+    }
+
     /// The parts of a row up to its last answer, as the model reads them. A text is a single answer.
     pub(super) fn pieces(&self, example: &Example) -> Result<Vec<Passage>, String> {
         let messages = &example.messages;
@@ -127,15 +166,16 @@ impl Conversations {
             return Ok(pieces);
         };
         let tools = tools(example);
-        let template =
+        let render =
             &|messages: &[Message], asks| template.render_with(tools.as_ref(), messages, asks);
-        let whole = template(messages, false)?;
-        let (mut pieces, mut cursor) = (Vec::new(), 0);
-        for (number, message) in
-            messages.iter().enumerate().filter(|(_, message)| message.is_answer())
-        {
-            let range = answer(template, messages, number, &whole, cursor).ok_or_else(|| {
-                format!("the chat template does not show the answer {:?}", message.content)
+        let whole = render(messages, false)?;
+        let rendered = Rendered { render, messages, whole: &whole };
+        let mut pieces = Vec::new();
+        let mut cursor = 0;
+        for number in (0..messages.len()).filter(|number| messages[*number].is_answer()) {
+            let range = rendered.span(number, cursor);
+            let range = range.ok_or_else(|| {
+                format!("the chat template does not show where message {} stands", number + 1)
             })?;
             pieces.push(piece(&whole[cursor..range.start], false));
             cursor = range.end;
@@ -206,37 +246,6 @@ pub fn plain_template(folder: &Folder) -> Result<Option<String>, LanguageError> 
 fn tools(example: &Example) -> Option<serde_json::Value> {
     let tools = example.columns.get("tools").filter(|tools| !tools.is_null())?;
     Some(tools.as_str().and_then(|text| serde_json::from_str(text).ok()).unwrap_or(tools.clone()))
-}
-
-/// Renders messages, and maybe the invitation to answer them.
-type Render<'a> = &'a dyn Fn(&[Message], bool) -> Result<String, String>;
-
-/// Where the answer with this number stands in the rendered conversation, after the byte `from`.
-fn answer(
-    template: Render<'_>,
-    messages: &[Message],
-    number: usize,
-    whole: &str,
-    from: usize,
-) -> Option<std::ops::Range<usize>> {
-    let content = messages[number].content.trim();
-    let found = || whole[from..].find(content).map(|offset| from + offset);
-    let before = template(&messages[..number], true).ok();
-    let begins = before.filter(|text| text.len() >= from && whole.starts_with(text));
-    let start = begins.map(|text| text.len()).or_else(found)?;
-    let with = template(&messages[..=number], false).ok()?;
-    let end = match whole.starts_with(&with) {
-        true => with.len(),
-        false => {
-            let end = start + whole[start..].find(content)? + content.len();
-            // What the template writes after an answer.
-            let mark =
-                with.rfind(content).map_or("", |offset| with[offset + content.len()..].trim_end());
-            end + if whole[end..].starts_with(mark) { mark.len() } else { 0 }
-        }
-    };
-    let text = whole.get(start..end)?;
-    Some(start..start + text.trim_end().len())
 }
 
 /// The tokens of a conversation that are kept if it is too long: the first ones, or later ones if the first answer would

@@ -46,6 +46,7 @@
 pub mod memory;
 
 mod adapter;
+mod answer_span;
 mod batch;
 mod block;
 mod chat_template;

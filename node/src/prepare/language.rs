@@ -83,7 +83,7 @@ pub fn objective(
 /// Lets a new run read its conversations in full, unless the user has chosen `--tokens`.
 ///
 /// # Errors
-/// The model cannot read them, or they are too long for a default.
+/// The model cannot read them or their calls of tools, or they are too long for a default.
 #[cfg(feature = "language")]
 pub(super) fn fit_tokens(spec: &mut ModelSpec, inputs: &Inputs, dataset: &Dataset) -> Result<()> {
     let (ModelSpec::Language(spec), Some(path), Features::Text(rows)) =
@@ -91,16 +91,20 @@ pub(super) fn fit_tokens(spec: &mut ModelSpec, inputs: &Inputs, dataset: &Datase
     else {
         return Ok(());
     };
-    if spec.task != LanguageTask::Chat || spec.tokens.is_some() || spec.reward.is_some() {
+    if spec.task != LanguageTask::Chat || spec.reward.is_some() {
         return Ok(());
     }
     let folder = Folder::read(&crate::config::hub::located(Path::new(path))?, &look)?;
-    let positions = folder.config.positions;
-    if !folder.config.is_decoder() || positions <= CHAT_TOKENS as usize {
+    if !folder.config.is_decoder() {
         return Ok(());
     }
-    let lengths =
-        busy("counting tokens", || Conversations::load(&folder, positions)?.lengths(rows))?;
+    let positions = folder.config.positions;
+    let conversations = Conversations::load(&folder, positions)?;
+    conversations.check_calls(rows)?;
+    if spec.tokens.is_some() || positions <= CHAT_TOKENS as usize {
+        return Ok(());
+    }
+    let lengths = busy("counting tokens", || conversations.lengths(rows))?;
     let longest = lengths.iter().copied().max().unwrap_or(0);
     ensure!(
         longest <= FITTED_TOKENS_MAX,

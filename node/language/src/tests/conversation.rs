@@ -31,6 +31,28 @@ fn talk() -> Example {
     Example { messages, ..Example::default() }
 }
 
+fn reading(template: &str) -> Conversations {
+    let template = ChatTemplate::new(template, "<s>", "</s>").unwrap();
+    let tokenizer =
+        Tokenizer::from_json(tokenizer(false).to_string().as_bytes(), VOCABULARY).unwrap();
+    Conversations { template: Some(template), tokenizer, end: None, tokens: 99 }
+}
+
+/// The answers of a row. With its other parts, they must be the whole rendering.
+fn answers(template: &str, example: &Example) -> Vec<String> {
+    let way = reading(template);
+    let whole = way.template.as_ref().unwrap().render(&example.messages, false).unwrap();
+    let pieces = way.pieces(example).unwrap();
+    let joined: String = pieces.iter().map(|piece| &*piece.text).collect();
+    assert_eq!(joined, whole.trim_end());
+    pieces.into_iter().filter(|piece| piece.is_answer).map(|piece| piece.text).collect()
+}
+
+fn row(messages: &str) -> Example {
+    let object = serde_json::from_str(&format!(r#"{{"messages": [{messages}]}}"#)).unwrap();
+    Example::from_json(object, true).unwrap()
+}
+
 #[test]
 fn answers_are_found_in_every_kind_of_template() {
     for (template, expected) in [
@@ -38,16 +60,59 @@ fn answers_are_found_in_every_kind_of_template() {
         (HEADERS, ["It is.<|eot|>", "No.<|eot|>"]),
         (THOUGHTS, ["It is.<|im_end|>", "<think>\n\n</think>\n\n No. <|im_end|>"]),
     ] {
-        let template = ChatTemplate::new(template, "<s>", "</s>").unwrap();
-        let whole = template.render(&talk().messages, false).unwrap();
-        let tokenizer =
-            Tokenizer::from_json(tokenizer(false).to_string().as_bytes(), VOCABULARY).unwrap();
-        let way = Conversations { template: Some(template), tokenizer, end: None, tokens: 99 };
-        let pieces = way.pieces(&talk()).unwrap();
-        let answers = pieces.iter().filter(|piece| piece.is_answer).map(|piece| &*piece.text);
-        assert_eq!(answers.collect::<Vec<_>>(), expected);
-        let joined: String = pieces.iter().map(|piece| &*piece.text).collect();
-        assert_eq!(joined, whole.trim_end());
+        assert_eq!(answers(template, &talk()), expected);
+    }
+    // As Qwen 3 for thinking: the invitation opens the block that only the last answer has.
+    let opens = THOUGHTS.replace("assistant\n{% endif %}", "assistant\n<think>\n{% endif %}");
+    assert_eq!(answers(&opens, &talk()), ["It is.<|im_end|>", "\n</think>\n\n No. <|im_end|>"]);
+}
+
+#[test]
+fn a_call_of_a_tool_counts_although_it_has_no_text() {
+    let call =
+        "{{ m.content }}{% for call in m.tool_calls %}<call>{{ call.name }}</call>{% endfor %}";
+    let talk = row(r#"{"role": "user", "content": "Time?"},
+        {"role": "assistant", "tool_calls": [{"name": "clock"}]},
+        {"role": "tool", "content": "9"}, {"role": "assistant", "content": "Nine."}"#);
+    let template = THOUGHTS.replace("{{ m.content }}", call);
+    assert_eq!(answers(&template, &talk)[0], "<call>clock</call><|im_end|>");
+    let rows = [self::talk().to_row(), talk.to_row()];
+    reading(&template).check_calls(&rows).unwrap();
+    let refusal = reading(CHATML).check_calls(&rows).unwrap_err().to_string();
+    assert!(refusal.contains("does not show the tool_calls of message 2"), "{refusal}");
+    // A run that has such rows still opens.
+    assert_eq!(answers(CHATML, &talk), ["<|im_end|>", "Nine.<|im_end|>"]);
+}
+
+#[test]
+fn an_answer_that_occurs_in_the_question_is_found_after_it() {
+    // As R1-Distill: the invitation opens a block of thoughts, and answers lose theirs.
+    let opens = "{% for m in messages %}<|{{ m.role }}|>{{ m.content.split('</think>')[-1] }}\
+        {% if m.role == 'assistant' %}<|end|>{% endif %}{% endfor %}\
+        {% if add_generation_prompt %}<|assistant|><think>\n{% endif %}";
+    // As Mistral: the system's message moves into a question, if that is the last message.
+    let moves = "{% for m in messages[1:] %}{% if m.role == 'user' %}[INST]\
+        {% if loop.last %}{{ messages[0].content }} {% endif %}{{ m.content }}[/INST]\
+        {% else %}{{ m.content.split('</think>')[-1] }}<|end|>{% endif %}{% endfor %}";
+    let talk = row(r#"{"role": "system", "content": "Say good or bad."},
+        {"role": "user", "content": "Fine: good or bad? "},
+        {"role": "assistant", "content": "<think>Hm.</think>good"},
+        {"role": "user", "content": "Awful: <bad> or good?"}, {"role": "assistant", "content": "<bad>"}"#);
+    for template in [opens, moves] {
+        assert_eq!(answers(template, &talk), ["good<|end|>", "<bad><|end|>"], "{template}");
+    }
+    let greeting = row(r#"{"role": "assistant", "content": "Hello."}"#);
+    assert_eq!(answers(opens, &greeting), ["Hello.<|end|>"]);
+}
+
+#[test]
+fn thoughts_reach_the_template_under_each_usual_key() {
+    let template = CHATML.replace("{{ m.content }}", "{{ m.reasoning_content }}|{{ m.thinking }}");
+    for key in ["reasoning_content", "thinking", "reasoning"] {
+        let talk = row(&format!(
+            r#"{{"role": "user", "content": "?"}}, {{"role": "assistant", "content": "", "{key}": "Hm"}}"#
+        ));
+        assert_eq!(answers(&template, &talk), ["Hm|Hm<|im_end|>"], "{key}");
     }
 }
 
