@@ -51,7 +51,7 @@ const USUAL_ATTACKS: [&str; 13] = [
 /// Find out whether a network withstands faulty nodes. It runs clean, with the liars abstaining,
 /// attacked, and attacked without a defense, and ends with a verdict. Without --faulty, it searches
 /// for the fewest liars that break the run. With several graphs, rates or sizes, it compares their
-/// time and traffic instead
+/// time and traffic instead. For a black box of --minimize, use `local --faulty`
 #[derive(Clone, Debug, Args)]
 pub(crate) struct StudyArgs {
     // It is read first, while the matches still have all flags.

@@ -18,7 +18,7 @@ const NETWORKS_MAX: usize = 64;
 /// A graph with one kind of rates.
 pub(crate) struct Network {
     /// The graph's name, which no other graph of the study has: its file's stem, or its family and
-    /// its size.
+    /// its size. The only network is named as its copy in the study's folder, which repeats it.
     pub(super) name: String,
     /// The study's flags with only this network.
     pub(super) args: StudyArgs,
@@ -79,7 +79,9 @@ pub(crate) fn all(args: &StudyArgs) -> Result<Vec<Network>> {
     for (mut stem, mut args) in graphs {
         let topology = topology(&args.local)?;
         own_rows::check(&args.local, topology.node_count())?;
-        if args.local.family.is_some() {
+        if count == 1 {
+            stem = "graph".into();
+        } else if args.local.family.is_some() {
             stem = format!("{stem}-{}", topology.node_count());
         }
         let mut name = stem.clone();

@@ -220,8 +220,8 @@ mod tests {
 
     /// The mean weights of seven members in the last half of 200 heights. The last two send what
     /// `lie` makes of a value and of its mean, which is a tenth of its noise.
-    fn mean_weights(lie: fn(f32, f32) -> f32) -> Vec<f32> {
-        let mut rng = KeyedRng::from_seed("pairs", 1, 0);
+    fn weights_of_run(seed: u64, lie: fn(f32, f32) -> f32) -> Vec<f32> {
+        let mut rng = KeyedRng::from_seed("pairs", seed, 0);
         let members: Vec<Origin> = (0..7).map(Origin).collect();
         let mut momenta = PairMomenta::default();
         let mut weights = vec![1.0; 7];
@@ -252,6 +252,12 @@ mod tests {
             }
         }
         means
+    }
+
+    /// The long memory outlasts a run, so one run is about one draw of a member's luck.
+    fn mean_weights(lie: fn(f32, f32) -> f32) -> Vec<f32> {
+        let runs: Vec<Vec<f32>> = (1..=4).map(|seed| weights_of_run(seed, lie)).collect();
+        (0..7).map(|member| runs.iter().map(|run| run[member] / 4.0).sum()).collect()
     }
 
     #[test]

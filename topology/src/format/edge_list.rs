@@ -102,6 +102,11 @@ fn read_with(source: &Source<'_>, separator: Option<char>) -> Result<Parsed, Par
     Ok(parsed)
 }
 
+/// Whether the text begins as SNAP's files do. A few edges may otherwise look like a matrix.
+pub(super) fn has_snap_header(content: &str) -> bool {
+    SnapHeader::of(content).nodes.is_some()
+}
+
 /// What the first comments say in the files of SNAP, the Stanford Network Analysis Project.
 #[derive(Default)]
 struct SnapHeader {

@@ -393,7 +393,8 @@ graph [
     #[test]
     fn blanks_around_a_label_are_no_part_of_its_name() {
         let parsed = parse(&NETWORKX.replace("carol", "  carol "), None).unwrap();
-        assert_eq!((parsed.topology.name(2), parsed.topology.label(2)), ("carol", Some("carol")));
+        assert_eq!(parsed.topology, parse(NETWORKX, None).unwrap().topology);
+        assert_eq!(parsed.topology.name(2), "carol");
     }
 
     #[test]

@@ -239,7 +239,9 @@ pub fn detect(content: &str) -> Option<Format> {
         _ if gml::detect(content) => Some(Format::Gml),
         _ if graph6::detect(content) => Some(Format::Graph6),
         _ if adjacency_list::detect(content) => Some(Format::AdjacencyList),
-        _ if edge_table::detect(content) => Some(Format::EdgeList),
+        _ if edge_list::has_snap_header(content) || edge_table::detect(content) => {
+            Some(Format::EdgeList)
+        }
         _ if adjacency::detect(content) => Some(Format::AdjacencyCsv),
         b'[' => None,
         _ => Some(Format::EdgeList),

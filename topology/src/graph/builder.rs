@@ -212,7 +212,7 @@ impl TopologyBuilder {
     pub(crate) fn name_by(&mut self, labels: &[String]) {
         assert_eq!(labels.len(), self.names.len());
         let mut named = Self::new();
-        match labels.iter().position(|label| named.add_node(label.trim()).is_err()) {
+        match labels.iter().position(|label| named.add_node(label).is_err()) {
             None => (self.names, self.indices) = (named.names, named.indices),
             Some(i) => {
                 self.warnings.push(Warning::LabelsIgnored { node: self.names[i].clone() });

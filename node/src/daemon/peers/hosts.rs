@@ -21,21 +21,6 @@ use crate::storage::identity::{node_of, peer_of};
 /// learn of a later run.
 const GRACE: Duration = Duration::from_secs(10);
 
-/// What a host has heard of the others.
-#[derive(Default)]
-pub(super) struct Hosts {
-    /// The newest addresses that others have told, by place.
-    heard: BTreeMap<usize, (NodeId, Vec<Multiaddr>)>,
-    /// Since when the run has started, and each place has had an address.
-    settled: Option<Instant>,
-}
-
-impl Hosts {
-    pub(super) fn hear(&mut self, graph: &Graph, node: NodeId, addresses: Vec<Multiaddr>) {
-        self.heard.insert(graph.place_of(&node), (node, addresses));
-    }
-}
-
 impl Peers {
     /// The other hosts with their addresses, by place. What a host has said itself counts first.
     pub(super) fn hosts(

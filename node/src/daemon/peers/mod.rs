@@ -9,6 +9,7 @@ pub(crate) mod door;
 pub(crate) mod features;
 pub(crate) mod friends;
 pub(crate) mod graph;
+mod heard;
 mod hosts;
 pub(crate) mod names;
 pub(crate) mod other_runs;

@@ -15,7 +15,7 @@ use crate::daemon::peers::budget::{self, Budget};
 use crate::daemon::peers::door::Door;
 use crate::daemon::peers::friends;
 use crate::daemon::peers::graph::{has_edge, is_kept};
-use crate::daemon::peers::hosts::Hosts;
+use crate::daemon::peers::heard::Hosts;
 use crate::daemon::peers::postponed::Postponed;
 use crate::daemon::peers::revocations::Revocations;
 use crate::daemon::sync::DiskResult;
