@@ -14,10 +14,12 @@ use rumormill_data::conversation::{ASSISTANT, Message};
 const NEIGHBOR: char = '\u{E000}';
 const ANSWER: char = '\u{E001}';
 
+/// Renders messages, and maybe the invitation to answer them.
+type Render<'a> = &'a dyn Fn(&[Message], bool) -> Result<String, String>;
+
 /// A conversation and its rendering.
 pub(super) struct Rendered<'a> {
-    /// Renders messages, and maybe the invitation to answer them.
-    pub(super) render: &'a dyn Fn(&[Message], bool) -> Result<String, String>,
+    pub(super) render: Render<'a>,
     pub(super) messages: &'a [Message],
     pub(super) whole: &'a str,
 }

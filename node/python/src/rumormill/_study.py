@@ -37,7 +37,7 @@ class Study:
     conclusion: str | None = None
     """In a comparison of networks: which was quickest and cheapest, and whether the seeds can tell."""
     networks: list[dict[str, Any]] = field(default_factory=list, repr=False)
-    """For each network of a comparison and each case: its `graph`, `nodes`, `rates`, `case`, `score` and `to_target`."""
+    """For each compared network and each case: its `graph`, `nodes`, `rates`, `case`, `score` and `to_target`."""
 
 
 class Files:
