@@ -111,7 +111,7 @@ def gaps_of_rival(method: str, problem: Problem, calls: int, seed: int, machines
 def minimized(problem: Problem, calls: int, seed: int, hosts: int = 0, **flags: Any) -> Any:
     """The point that rumormill returns. Each of the `hosts` is a process of its own, and joins with a ticket."""
     own: dict[str, Any] = {"workers": 1, "no_page": True}
-    run = own | {"sigma": SIGMA, "seed": seed, "evaluations": calls} | flags
+    run: dict[str, Any] = own | {"sigma": SIGMA, "seed": seed, "evaluations": calls} | flags
     if not hosts:
         return rumormill.minimize(problem, problem.x0, **run).x
     with TemporaryDirectory() as folder, chdir(folder), ThreadPoolExecutor(hosts) as threads:
