@@ -184,6 +184,9 @@ pub struct Trial {
     /// Call a function without noise in pairs, too.
     #[arg(long)]
     pub pairs: bool,
+    /// Expect no liar, so that nothing bounds or weighs a member.
+    #[arg(long)]
+    pub undefended: bool,
 }
 
 /// How a trial has gone.
@@ -216,6 +219,7 @@ impl Trial {
             slower: 1,
             fixed_width: false,
             pairs: false,
+            undefended: false,
         }
     }
 
@@ -240,6 +244,9 @@ impl Trial {
         let mut manifest =
             Manifest { seed, founders: founders(0..members), ..Manifest::template() }
                 .with_black_box(settings);
+        if self.undefended {
+            manifest.faulty = Some(0);
+        }
         let own = &mut manifest.subspace;
         (own.audit_permille, own.selection) = (self.audits, self.selection);
         own.redundancy = self.selection.usual_redundancy();
@@ -392,8 +399,9 @@ mod tests {
         let trial = Trial { lie, audits: 50, ..in_pairs(Task::Slope, 4, 12_000) };
         for seed in crate::seeds(8) {
             let defended = trial.run(seed);
-            let open = Trial { audits: 0, ..trial.clone() }.run(seed);
+            let open = Trial { audits: 0, undefended: true, ..trial.clone() }.run(seed);
             assert_eq!(defended.excluded, [0, 1]);
+            assert!(defended.reward > -100.0, "{}", defended.reward);
             let [defended, open] =
                 [defended, open].map(|own| own.solved_s.unwrap_or(f64::INFINITY));
             assert!(defended < open, "{defended} {open}");

@@ -17,7 +17,7 @@ def in_own_folder(tmp_path, monkeypatch):
 
 
 def study(plane, **flags):
-    return rumormill.study(plane.model, plane.loss, rows=ROWS, **QUICK, **flags)
+    return rumormill.study(plane.model, plane.loss, rows=ROWS, **(QUICK | flags))
 
 
 def opposite(honest):
@@ -42,6 +42,9 @@ def test_lists_of_graphs_and_rates_are_compared():
     found = study(Plane(), family=["ring", "star"], rates=["uniform"])
     assert [run["graph"][:4] for run in found.runs] == ["ring", "star"] and found.runs[0]["seconds"] > 0
     assert found.grade is None and len(found.networks) == 2 and found.conclusion
+    # Each network begins with the script's own first weights.
+    alone = study(Plane(), family="star", rates="uniform", liars=0, out="alone")
+    assert alone.runs[0]["score"] == found.runs[1]["score"]
 
 
 def test_real_runs_leave_the_model_as_it_was():

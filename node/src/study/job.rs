@@ -46,6 +46,11 @@ impl Command for Study {
 
     fn run_node(&mut self, _: &[Arc<Session>], remote: &Remote) -> Result<u8> {
         let runners = Arc::clone(&self.0);
+        // Making a plan asks the program, which overwrites its parameters.
+        if let Some(session) = crate::prepare::program::session(&runners[0].args.local.run.inputs)?
+        {
+            session.keep_first_parameters();
+        }
         for note in runners[0].first_plan(Variant::default())?.prepared.notes() {
             say!("{note}");
         }

@@ -32,9 +32,6 @@ pub(super) fn design(runner: &Runner) -> Result<Design> {
     let Runner { args, topology, .. } = runner;
     let nodes = topology.node_count();
     refuse_if(nodes < 2, "a study needs at least two nodes, because one must be honest")?;
-    if let Some(session) = crate::prepare::program::session(&args.local.run.inputs)? {
-        session.keep_first_parameters();
-    }
     let mut variants = Vec::new();
     for shards in 0..args.dirichlet.len().max(1) {
         variants.extend((0..args.rules.len().max(1)).map(|rule| Variant { rule, shards }));
