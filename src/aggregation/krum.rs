@@ -4,6 +4,7 @@
 //! only the origin with the lowest score. Here, one origin measures only a part of the directions, so most slots would
 //! be lost. So the `n − f` origins with the lowest scores are kept, with equal weights (multi-Krum).
 
+use super::nearest::densest;
 use super::sums::Window;
 use super::{Aggregator, Choice, Momenta, trust};
 
@@ -18,19 +19,10 @@ impl Aggregator for Krum {
     fn choose(&self, momenta: &Momenta<'_>, faulty: usize) -> Choice {
         let window = Window::new(momenta);
         let members = window.members();
-        let close = members.len().saturating_sub(faulty + 2).max(1);
-        let score = |&origin: &usize| {
-            let others = members.iter().filter(|&&other| other != origin);
-            let mut distances: Vec<f64> =
-                others.map(|&other| window.distance(origin, other)).collect();
-            distances.sort_by(f64::total_cmp);
-            (distances.iter().take(close).sum::<f64>(), origin)
-        };
-        let mut scores: Vec<(f64, usize)> = members.iter().map(score).collect();
-        scores.sort_by(|a, b| a.0.total_cmp(&b.0).then(a.1.cmp(&b.1)));
+        let keep = members.len().saturating_sub(faulty).max(1);
         let mut weights = vec![0.0; momenta.origins];
-        for &(_, origin) in scores.iter().take(members.len().saturating_sub(faulty).max(1)) {
-            weights[origin] = 1.0;
+        for kept in densest(&members, faulty, keep, |a, b| window.distance(a, b)) {
+            weights[kept.index] = 1.0;
         }
         Choice { weights, trust: trust::scores(&window, &members) }
     }

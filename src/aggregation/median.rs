@@ -4,6 +4,7 @@
 
 use super::{Aggregator, Combination, sorted};
 use crate::base::id::Origin;
+use crate::base::statistics::trimmed_mean;
 
 /// The coordinate median.
 pub(super) struct Median;
@@ -16,13 +17,7 @@ impl Aggregator for Median {
 
 /// The median of a slot's values that have weight.
 pub(super) fn of_slot(values: &[(Origin, f64)], weights: &[f64]) -> Option<f64> {
-    let sorted = sorted(values, weights);
-    let middle = sorted.len() / 2;
-    match sorted.len() {
-        0 => None,
-        n if n % 2 == 1 => Some(sorted[middle]),
-        _ => Some((sorted[middle - 1] + sorted[middle]) / 2.0),
-    }
+    trimmed_mean(&sorted(values, weights), usize::MAX)
 }
 
 #[cfg(test)]

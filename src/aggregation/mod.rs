@@ -30,7 +30,7 @@ mod geometric;
 mod krum;
 mod median;
 mod monna;
-pub(crate) mod nearest;
+pub mod nearest;
 mod opposition;
 pub mod quorum;
 mod reputation;
@@ -43,6 +43,7 @@ use bincode::{Decode, Encode};
 use serde::{Deserialize, Serialize};
 
 use crate::base::id::{Origin, Round};
+use crate::base::statistics::{self, upper_median};
 
 pub use combination::{Combination, Combining};
 pub use cosines::Cosines;
@@ -227,16 +228,7 @@ impl Aggregator for Mean {}
 /// A slot's values that count, in ascending order.
 fn sorted(values: &[(Origin, f64)], weights: &[f64]) -> Vec<f64> {
     let counted = values.iter().filter(|(origin, _)| weights[origin.index()] > 0.0);
-    let mut sorted: Vec<f64> = counted.map(|&(_, value)| value).collect();
-    sorted.sort_by(f64::total_cmp);
-    sorted
-}
-
-/// The median; of an even number of values, the higher middle one. `None` without values.
-fn upper_median(values: impl Iterator<Item = f64>) -> Option<f64> {
-    let mut values: Vec<f64> = values.collect();
-    values.sort_by(f64::total_cmp);
-    values.get(values.len() / 2).copied()
+    statistics::sorted(counted.map(|&(_, value)| value))
 }
 
 /// The upper median of values, and three robust standard deviations. Values farther from the median are outliers.

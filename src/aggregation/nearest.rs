@@ -1,4 +1,5 @@
-//! Votes for nearest neighbors, the last part of `stack`.
+//! Nearest neighbors by any distance: among members' bytes, and among the whole vectors of the baselines.
+//! Votes for them are the last part of `stack`.
 //!
 //! The distance between two origins is the mean squared difference of their values over the slots that both measured,
 //! weighted by `β^(2·age)`. Every origin votes for its nearest origins, and its votes add up to 1. It votes for itself, too, at
@@ -6,6 +7,44 @@
 
 use super::sums::Window;
 use super::{Choice, Momenta, trust};
+
+/// One of several candidates, and its distance from a pivot.
+#[derive(Clone, Copy, Debug, PartialEq)]
+pub struct Neighbor {
+    /// The candidate.
+    pub index: usize,
+    /// Its distance.
+    pub distance: f64,
+}
+
+/// Up to `keep` of the `candidates`, from the nearest on. Equal distances keep their order.
+pub fn nearest(
+    candidates: impl IntoIterator<Item = usize>,
+    keep: usize,
+    distance: impl Fn(usize) -> f64,
+) -> Vec<Neighbor> {
+    let neighbor = |index| Neighbor { index, distance: distance(index) };
+    let mut neighbors: Vec<Neighbor> = candidates.into_iter().map(neighbor).collect();
+    neighbors.sort_by(|a, b| a.distance.total_cmp(&b.distance));
+    neighbors.truncate(keep);
+    neighbors
+}
+
+/// Krum's choice: the `keep` of the `members` with the least sum of `squared` distances to their
+/// `m − f − 2` nearest others, if `faulty` of them may lie.
+pub(crate) fn densest(
+    members: &[usize],
+    faulty: usize,
+    keep: usize,
+    squared: impl Fn(usize, usize) -> f64,
+) -> Vec<Neighbor> {
+    let close = members.len().saturating_sub(faulty + 2).max(1);
+    nearest(members.iter().copied(), keep, |member| {
+        let others = members.iter().copied().filter(|other| *other != member);
+        let neighbors = nearest(others, close, |other| squared(member, other));
+        neighbors.iter().map(|neighbor| neighbor.distance).sum()
+    })
+}
 
 /// The weights if every origin votes for all but the `dropped` farthest.
 pub(crate) fn choose(momenta: &Momenta<'_>, dropped: usize) -> Choice {
@@ -17,7 +56,7 @@ pub(crate) fn choose(momenta: &Momenta<'_>, dropped: usize) -> Choice {
 }
 
 /// The votes for each of `origins`. Every member votes for the `kept` nearest of `members`, and its votes add up to 1.
-/// There are at least `kept` members.
+/// The members are sorted, and there are at least `kept`.
 pub(super) fn votes(
     members: &[usize],
     kept: usize,
@@ -26,11 +65,8 @@ pub(super) fn votes(
 ) -> Vec<f64> {
     let mut weights = vec![0.0; origins];
     for &pivot in members {
-        let mut nearest: Vec<(f64, usize)> =
-            members.iter().map(|&other| (distance(pivot, other), other)).collect();
-        nearest.sort_by(|a, b| a.0.total_cmp(&b.0).then(a.1.cmp(&b.1)));
-        for &(_, chosen) in nearest.iter().take(kept) {
-            weights[chosen] += 1.0 / kept as f64;
+        for chosen in nearest(members.iter().copied(), kept, |other| distance(pivot, other)) {
+            weights[chosen.index] += 1.0 / kept as f64;
         }
     }
     weights

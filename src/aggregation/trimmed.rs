@@ -5,6 +5,7 @@
 
 use super::{Aggregator, Combination, sorted};
 use crate::base::id::Origin;
+use crate::base::statistics::trimmed_mean;
 
 /// The trimmed mean.
 pub(super) struct TrimmedMean;
@@ -19,10 +20,7 @@ impl Aggregator for TrimmedMean {
 pub(super) fn of_slot(values: &[(Origin, f64)], weights: &[f64], faulty: usize) -> Option<f64> {
     let sorted = sorted(values, weights);
     let origins = weights.iter().filter(|&&weight| weight > 0.0).count();
-    let most = sorted.len().checked_sub(1)? / 2;
-    let cut = (sorted.len() * faulty).div_ceil(origins).min(most);
-    let middle = &sorted[cut..sorted.len() - cut];
-    Some(middle.iter().sum::<f64>() / middle.len() as f64)
+    trimmed_mean(&sorted, (sorted.len() * faulty).div_ceil(origins.max(1)))
 }
 
 #[cfg(test)]

@@ -9,4 +9,5 @@ pub mod keys;
 pub mod names;
 pub mod progress;
 pub mod sample;
+pub mod statistics;
 pub mod time;

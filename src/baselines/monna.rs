@@ -29,6 +29,8 @@
 
 use thiserror::Error;
 
+use crate::aggregation::nearest::{self, Neighbor};
+
 /// The configuration of a MoNNA node.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub struct Config {
@@ -149,15 +151,6 @@ impl Node {
     }
 }
 
-/// Index of a vector in a list, and its distance from the pivot.
-#[derive(Clone, Copy, Debug, PartialEq)]
-pub struct Neighbor {
-    /// Position in the list.
-    pub index: usize,
-    /// Euclidean distance from the pivot.
-    pub distance: f64,
-}
-
 /// The `keep` vectors of a list that are nearest to the pivot, nearest first. Equal distances keep the order of the
 /// list. All vectors must be finite.
 ///
@@ -165,14 +158,7 @@ pub struct Neighbor {
 /// If `keep` exceeds the list or lengths differ.
 pub fn nearest(pivot: &[f64], list: &[&[f64]], keep: usize) -> Vec<Neighbor> {
     assert!(keep <= list.len(), "no more can be kept than there are");
-    let mut neighbors: Vec<Neighbor> = list
-        .iter()
-        .enumerate()
-        .map(|(index, vector)| Neighbor { index, distance: distance(pivot, vector) })
-        .collect();
-    neighbors.sort_by(|a, b| a.distance.total_cmp(&b.distance));
-    neighbors.truncate(keep);
-    neighbors
+    nearest::nearest(0..list.len(), keep, |index| distance(pivot, list[index]))
 }
 
 /// The Euclidean distance of two vectors of equal length.

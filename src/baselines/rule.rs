@@ -15,6 +15,8 @@
 //! | [`VectorRule::ClippedSum`] | own + Σ w clip(x_j − own, t), t with weight 2b above it (CS+) | Gaucher et al. 2024 |
 
 use super::monna::{average, distance, is_finite, nearest};
+use crate::aggregation::nearest::densest;
+use crate::base::statistics::trimmed_mean;
 
 /// A rule that combines the vectors of a node. `faulty` is the number of faulty vectors that it tolerates, f.
 #[derive(Clone, Copy, Debug)]
@@ -94,12 +96,10 @@ impl VectorRule<'_> {
                 (0..iterations).for_each(|_| weiszfeld(vectors, smoothing, out));
             }
             Self::Krum { faulty, keep } => {
-                // The nearest vector is the vector itself, at distance zero. So one more is taken, which adds nothing to the sum.
-                let near = |vector| nearest(vector, vectors, vectors.len() - faulty - 1);
-                let score = |vector| near(vector).iter().map(|n| n.distance.powi(2)).sum::<f64>();
-                let mut scores = Vec::from_iter(vectors.iter().map(|&x| (score(x), x)));
-                scores.sort_by(|a, b| a.0.total_cmp(&b.0));
-                average(scores.iter().take(keep).map(|&(_, vector)| vector), out);
+                let all: Vec<usize> = (0..vectors.len()).collect();
+                let kept =
+                    densest(&all, faulty, keep, |a, b| distance(vectors[a], vectors[b]).powi(2));
+                average(kept.iter().map(|neighbor| vectors[neighbor.index]), out);
             }
             Self::CenteredClipping { radius, iterations } => {
                 out.copy_from_slice(vectors[own]);
@@ -130,8 +130,7 @@ fn trimmed(vectors: &[&[f64]], cut: usize, out: &mut [f64]) {
             *value = vector[k];
         }
         column.sort_unstable_by(f64::total_cmp);
-        let middle = &column[cut..column.len() - cut];
-        *out = middle.iter().sum::<f64>() / middle.len() as f64;
+        *out = trimmed_mean(&column, cut).expect("a node holds its own vector");
     }
 }
 

@@ -11,6 +11,7 @@
 //!
 //! The median verdict counts, so no liar can cause a rollback.
 
+use crate::base::statistics::upper_median;
 use std::collections::VecDeque;
 
 use super::guard::Guard;
@@ -155,9 +156,7 @@ impl LossWatch {
     }
 
     fn median(&self) -> Option<f64> {
-        let mut losses = Vec::from_iter(self.window.iter().copied());
-        losses.sort_by(f64::total_cmp);
-        (losses.len() == WINDOW).then(|| losses[WINDOW / 2])
+        if self.window.len() == WINDOW { upper_median(self.window.iter().copied()) } else { None }
     }
 }
 

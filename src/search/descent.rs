@@ -16,6 +16,7 @@ use super::plan::{Estimate, Expectation, Plan};
 use super::space::Space;
 use crate::base::id::Origin;
 use crate::base::sample::KeyedRng;
+use crate::base::statistics::{sorted, upper_median};
 
 /// The model is trusted from this rank correlation on, over at least so many of the last calls.
 const TRUST: f64 = 0.85;
@@ -84,13 +85,8 @@ pub(super) struct Occasion {
 
 /// The value below which one in so many `parts` of them are.
 fn quantile(values: impl Iterator<Item = f64>, parts: usize) -> Option<f64> {
-    let mut values: Vec<f64> = values.collect();
-    values.sort_by(f64::total_cmp);
+    let values = sorted(values);
     values.get(values.len() / parts).copied()
-}
-
-fn median(values: impl Iterator<Item = f64>) -> Option<f64> {
-    quantile(values, 2)
 }
 
 /// Kendall's rank correlation of some pairs. Equal values count for nothing.
@@ -246,7 +242,8 @@ impl Descent {
     fn stagnates(&self, generations: usize) -> bool {
         let quartiles = self.quartiles.iter().copied();
         self.quartiles.len() == 2 * generations
-            && median(quartiles.clone().skip(generations)) >= median(quartiles.take(generations))
+            && upper_median(quartiles.clone().skip(generations))
+                >= upper_median(quartiles.take(generations))
     }
 
     fn is_flat(&self, calls: usize, best: f64) -> bool {
@@ -283,8 +280,8 @@ impl Descent {
         let least = last.clone().map(|call| call.value()).reduce(f64::min)?;
         let distances = last.clone().map(|call| call.value() - least);
         // Where all values are equal, a byte of zero says so, and any other value is exact.
-        let spread = median(distances.filter(|distance| *distance > 0.0)).unwrap_or(1e-300);
-        let error = median(last.map(|call| call.surprise().unwrap_or(f64::INFINITY)));
+        let spread = upper_median(distances.filter(|distance| *distance > 0.0)).unwrap_or(1e-300);
+        let error = upper_median(last.map(|call| call.surprise().unwrap_or(f64::INFINITY)));
         let error = error.filter(|error| *error < spread / 2.0);
         spread.is_finite().then_some(Expectation { least, spread, error })
     }

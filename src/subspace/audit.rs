@@ -32,6 +32,7 @@ pub use watch::Watch;
 use crate::base::id::{Height, NodeId, Origin, RunId};
 use crate::base::keys::{Keys, Scheme, Signature};
 use crate::base::sample::KeyedRng;
+use crate::base::statistics::upper_median;
 use crate::consensus::block::ProposalDigest;
 use crate::run::manifest::Manifest;
 use crate::spsa::lb8;
@@ -372,12 +373,6 @@ fn unusual(usual: f64, count: u32, deviations: f64) -> f64 {
     (odds - 1.0) / (odds + 1.0)
 }
 
-/// The median. Of an even number of values, it is the higher middle one, because most members are honest.
-fn median(values: &mut [f64]) -> Option<f64> {
-    values.sort_by(f64::total_cmp);
-    values.get(values.len() / 2).copied()
-}
-
 /// The samples of the last heights, and the auditors that are heard.
 ///
 /// A majority of honest auditors is enough to find the auditors that lie about many origins. An origin is *found
@@ -404,6 +399,8 @@ pub struct AuditScores<'a> {
     third: usize,
     /// The number of auditors that may lie and are still heard.
     faulty: usize,
+    /// Whether a sample without repetitions stands for draws that agree.
+    has_draws: bool,
 }
 
 /// A correlation and the repetitions behind it.
@@ -450,7 +447,12 @@ impl<'a> AuditScores<'a> {
         let faulty = third.saturating_sub(disbelieved.len());
         unheard.extend(disbelieved.into_iter().chain(unproven));
         unheard.sort_unstable();
-        AuditScores { height, heights, out, unheard, third, faulty }
+        AuditScores { height, heights, out, unheard, third, faulty, has_draws: false }
+    }
+
+    /// These scores, for a function whose pairs can be draws.
+    pub fn with_draws(self) -> AuditScores<'a> {
+        AuditScores { has_draws: true, ..self }
     }
 
     /// The scores of origins `0 .. roster_len`; `None` where too little is known.
@@ -593,8 +595,8 @@ fn not_believed<'a>(
     let of_auditors = of_honest.chunk_by(|a, b| a.auditor == b.auditor).map(Sample::sum);
     let (proven, unproven): (Vec<Sample>, Vec<Sample>) =
         of_auditors.partition(|sample| sample.count >= BELIEF_MIN);
-    let mut fits: Vec<f64> = proven.iter().map(Sample::correlation).collect();
-    let usual = median(&mut fits).unwrap_or(1.0);
+    // Of two middle ones, the higher one counts, because most members are honest.
+    let usual = upper_median(proven.iter().map(Sample::correlation)).unwrap_or(1.0);
     if usual < HONEST {
         // The auditors contradict each other, so the origins found honest are not reliable yet.
         let all = proven.iter().chain(&unproven);

@@ -19,6 +19,7 @@
 
 use bincode::{Decode, Encode};
 
+use crate::base::statistics::lower_median;
 use crate::run::manifest::Manifest;
 use crate::subspace::projected_gradient::Gradient;
 
@@ -72,7 +73,7 @@ impl Pace {
     pub fn next(manifest: &Manifest, reports: &[Option<PaceReport>]) -> Pace {
         let times =
             |kind: usize| reports.iter().map(move |report| decode(report.as_ref()?.times[kind]));
-        let usual_time = |kind: usize| median(times(kind).flatten().collect());
+        let usual_time = |kind: usize| lower_median(times(kind).flatten());
         let Some(gradient) = usual_time(0) else {
             return Pace { usual: manifest.subspace.local_steps, copies: 1, by_origin: Vec::new() };
         };
@@ -104,12 +105,6 @@ impl Pace {
     pub fn steps(&self, origin: usize) -> u16 {
         self.by_origin.get(origin).copied().unwrap_or(self.usual)
     }
-}
-
-/// The middle one. Of an even number of values, it is the lower middle one.
-fn median(mut values: Vec<f64>) -> Option<f64> {
-    values.sort_by(f64::total_cmp);
-    values.get(values.len().checked_sub(1)? / 2).copied()
 }
 
 /// A time in one byte, with eight codes per octave. Zero means that the time is not known.

@@ -10,7 +10,8 @@
 
 use multiversion::multiversion;
 
-use rumormill::baselines::monna::{average, nearest};
+use rumormill::aggregation::nearest::{Neighbor, nearest};
+use rumormill::baselines::monna::average;
 
 /// The direction in which an attack moves away from the mean of the honest vectors.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -62,26 +63,10 @@ impl Attack {
     }
 
     /// The factor that moves nearest-neighbor averaging farthest from the honest mean.
-    ///
-    /// Each honest pivot applies the rule to all honest vectors and `faulty` copies of the attack vector, and drops
-    /// `faulty` vectors. The score is the squared distance between the honest mean and the average of these results.
     pub fn search(self, honest: &[&[f64]], faulty: usize, evaluations: usize) -> f64 {
-        let center = mean(honest);
-        let mut mixed = vec![0.0; center.len()];
-        search(evaluations, |factor| {
-            let copy = self.vector(honest, factor);
-            let mut list = honest.to_vec();
-            list.extend(std::iter::repeat_n(&copy[..], faulty));
-            let mut total = vec![0.0; center.len()];
-            for pivot in honest {
-                let kept = nearest(pivot, &list, honest.len());
-                average(kept.iter().map(|neighbor| list[neighbor.index]), &mut mixed);
-                total.iter_mut().zip(&mixed).for_each(|(sum, value)| *sum += value);
-            }
-            let pivots = honest.len() as f64;
-            total.iter().zip(&center).map(|(sum, c)| (sum / pivots - c).powi(2)).sum()
-        })
-        .0
+        let mean = mean(honest);
+        let gram = Gram::new(honest, &self.direction(honest, &mean), &mean);
+        search(evaluations, |factor| gram.score(factor, faulty)).0
     }
 }
 
@@ -160,30 +145,43 @@ impl Gram {
     }
 
     /// The squared distance between an honest vector and the center plus `factor` directions.
-    pub fn to_faulty(&self, i: usize, factor: f64) -> f64 {
+    fn to_faulty(&self, i: usize, factor: f64) -> f64 {
         let (n, g) = (self.honest(), &self.products);
         g[i][i] - 2.0 * factor * g[i][n] + factor * factor * g[n][n]
     }
 
     /// The squared distance between two honest vectors.
-    pub fn between(&self, i: usize, j: usize) -> f64 {
+    fn between(&self, i: usize, j: usize) -> f64 {
         let g = &self.products;
         g[i][i] - 2.0 * g[i][j] + g[j][j]
     }
 
-    /// The score of [`Attack::search`] for a factor.
+    /// The `keep` vectors that are nearest to an honest `pivot`, among those that it has `heard` and
+    /// the copies of the `faulty` nodes. These have the index after the last honest one.
+    pub fn nearest(
+        &self,
+        pivot: usize,
+        heard: impl Iterator<Item = usize>,
+        faulty: usize,
+        factor: f64,
+        keep: usize,
+    ) -> Vec<Neighbor> {
+        let copy = self.honest();
+        nearest(heard.chain(std::iter::repeat_n(copy, faulty)), keep, |other| {
+            if other == copy { self.to_faulty(pivot, factor) } else { self.between(pivot, other) }
+        })
+    }
+
+    /// How far an attack with this factor moves nearest-neighbor averaging.
+    ///
+    /// Each honest pivot applies the rule to all honest vectors and `faulty` copies of the attack vector, and drops
+    /// `faulty` vectors. The score is the squared distance between the honest mean and the average of these results.
     pub fn score(&self, factor: f64, faulty: usize) -> f64 {
         let (n, g) = (self.honest(), &self.products);
         // Coefficients of the average over pivots, for the honest vectors and the direction.
         let mut sum = vec![0.0; n + 1];
         for pivot in 0..n {
-            let to_copy = self.to_faulty(pivot, factor);
-            let mut list: Vec<(f64, usize)> = (0..n)
-                .map(|j| (self.between(pivot, j), j))
-                .chain(std::iter::repeat_n((to_copy, n), faulty))
-                .collect();
-            list.sort_by(|a, b| a.0.total_cmp(&b.0));
-            for &(_, index) in list.iter().take(n) {
+            for Neighbor { index, .. } in self.nearest(pivot, 0..n, faulty, factor, n) {
                 sum[index] += if index == n { factor } else { 1.0 };
             }
         }
@@ -246,24 +244,13 @@ fn add_scaled(vector: &[f64], weight: f64, out: &mut [f64]) {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::theory::problem::normal;
-    use rand_chacha::ChaCha8Rng;
-    use rand_chacha::rand_core::SeedableRng;
 
     #[test]
-    fn the_search_in_gram_space_finds_the_factor_of_the_search_on_vectors() {
-        for seed in 0..5 {
-            let mut rng = ChaCha8Rng::seed_from_u64(seed);
-            let vectors: Vec<Vec<f64>> =
-                (0..9).map(|_| (0..13).map(|_| 1.0 + normal(&mut rng)).collect()).collect();
-            let honest: Vec<&[f64]> = vectors.iter().map(Vec::as_slice).collect();
-            let mean = mean(&honest);
-            for attack in [Attack::Alie, Attack::Foe] {
-                let gram = Gram::new(&honest, &attack.direction(&honest, &mean), &mean);
-                let (fast, _) = search(16, |factor| gram.score(factor, 3));
-                let slow = attack.search(&honest, 3, 16);
-                assert!((fast - slow).abs() < 1e-12, "seed {seed}, {attack:?}: {fast} {slow}");
-            }
-        }
+    fn an_attack_scores_until_its_copy_is_the_farthest_vector() {
+        let honest: [&[f64]; 2] = [&[-1.0], &[1.0]];
+        let gram = Gram::new(&honest, &[1.0], &[0.0]);
+        // At 2, the pivot 1 averages with the copy, and the pivot −1 with the other honest vector.
+        assert_eq!(gram.score(2.0, 1), 0.75 * 0.75);
+        assert_eq!(gram.score(4.0, 1), 0.0);
     }
 }

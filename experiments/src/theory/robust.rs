@@ -13,6 +13,7 @@ use std::fs;
 use anyhow::Result;
 use rand_chacha::ChaCha8Rng;
 use rand_chacha::rand_core::SeedableRng;
+use rumormill::aggregation::nearest::Neighbor;
 use rumormill::baselines::model::narrow;
 use rumormill::baselines::monna::{Config, Node, distance};
 use rumormill::baselines::rule::VectorRule;
@@ -335,13 +336,9 @@ fn nearest_weights(
     let keep = setup.nodes - 2 * setup.faulty;
     debug_assert_eq!(heard.len() + 1, keep);
     // Ties keep the order of the list: the node's own vector, then by origin, then the faulty ones.
-    let mut list = vec![(0.0, node)];
-    list.extend(heard.iter().map(|&j| (gram.between(node, j), j)));
-    let honest = setup.nodes - setup.faulty;
-    list.extend(std::iter::repeat_n((gram.to_faulty(node, factor), honest), setup.faulty));
-    list.sort_by(|a, b| a.0.total_cmp(&b.0));
+    let held = std::iter::once(node).chain(heard.iter().copied());
     let mut weights: Vec<(usize, f64)> = Vec::with_capacity(keep);
-    for &(_, index) in &list[..keep] {
+    for Neighbor { index, .. } in gram.nearest(node, held, setup.faulty, factor, keep) {
         match weights.iter_mut().find(|(known, _)| *known == index) {
             Some((_, weight)) => *weight += 1.0 / keep as f64,
             None => weights.push((index, 1.0 / keep as f64)),

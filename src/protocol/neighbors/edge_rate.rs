@@ -3,6 +3,7 @@
 use super::state::Neighbors;
 use super::tempo::Tempo;
 use crate::base::id::NodeId;
+use crate::base::statistics::upper_median;
 use crate::protocol::config::{EDGE_RATE_MAX, EDGE_RATE_MIN, EdgeRate};
 use crate::protocol::run::Run;
 use crate::spsa::size::LinkTimes;
@@ -46,12 +47,14 @@ impl Neighbors {
     /// The median round trip time of all links but one, in seconds.
     pub(super) fn round_trip_without(&self, left_out: Option<&NodeId>) -> f64 {
         let others = self.all.iter().filter(|(peer, _)| Some(*peer) != left_out);
-        median(others.filter_map(|(_, link)| link.exchanges.round_trip_s))
+        upper_median(others.filter_map(|(_, link)| link.exchanges.round_trip_s)).unwrap_or(0.0)
     }
 
     /// The medians over all links of their shortest and their usual round trips.
     pub(in crate::protocol) fn link_times(&self) -> LinkTimes {
-        let shortest_s = median(self.all.values().filter_map(|link| link.exchanges.shortest_s));
+        let shortest_s =
+            upper_median(self.all.values().filter_map(|link| link.exchanges.shortest_s))
+                .unwrap_or(0.0);
         LinkTimes { shortest_s, mean_s: self.round_trip_s(), farthest_s: 0.0 }
     }
 
@@ -60,11 +63,4 @@ impl Neighbors {
         let greeted = self.all.iter().filter(|(_, link)| link.is_greeted());
         greeted.map(|(peer, link)| (peer, link.exchanges.shortest_s))
     }
-}
-
-/// The upper median, or zero without any values.
-fn median(values: impl Iterator<Item = f64>) -> f64 {
-    let mut all = Vec::from_iter(values);
-    all.sort_unstable_by(f64::total_cmp);
-    all.get(all.len() / 2).copied().unwrap_or(0.0)
 }

@@ -6,6 +6,7 @@
 use bincode::{Decode, Encode};
 
 use crate::base::id::{Origin, Round};
+use crate::base::statistics::upper_median;
 use crate::run::manifest::LOW_NOISE;
 pub use crate::run::manifest::NOISE_MAX;
 
@@ -36,22 +37,16 @@ pub(super) struct Noise {
     pub(super) is_low: bool,
 }
 
-fn median(values: &[f64]) -> Option<f64> {
-    let mut values = values.to_vec();
-    values.sort_by(f64::total_cmp);
-    values.get(values.len() / 2).copied()
-}
-
 /// The noise that twins show among these slopes. `None` if there are no twins, or if they may agree by chance, as the results of
 /// games do.
 pub fn level(twins: &[[f64; 2]], slopes: impl Iterator<Item = f64>) -> Option<f64> {
     let sizes = Vec::from_iter(slopes.map(f64::abs).filter(|size| *size > 0.0));
     let differences = Vec::from_iter(twins.iter().map(|[first, twin]| (first - twin).abs()));
-    let difference = median(&differences)?;
+    let difference = upper_median(differences)?;
     if difference == 0.0 {
         return sizes.iter().any(|size| *size != sizes[0]).then_some(0.0);
     }
-    Some(median(&sizes).map_or(NOISE_MAX, |usual| (difference / usual).min(NOISE_MAX)))
+    Some(upper_median(sizes).map_or(NOISE_MAX, |usual| (difference / usual).min(NOISE_MAX)))
 }
 
 /// Whether slopes are as coarse as those of wins, draws and losses: two thirds of them have one of
@@ -71,7 +66,7 @@ impl Noise {
     }
 
     pub(super) fn level(&self) -> f64 {
-        median(&self.recent).unwrap_or(NOISE_MAX)
+        upper_median(self.recent.iter().copied()).unwrap_or(NOISE_MAX)
     }
 
     pub(super) fn note(&mut self, level: f64) {
