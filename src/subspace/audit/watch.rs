@@ -3,6 +3,8 @@
 //! The usual audits reach a member about once in ten heights. A newcomer, or a member whose first audits were lost, could lie for
 //! that long. So auditors return to members that were never audited, or that fit badly, until these are cleared or excluded.
 
+use std::collections::BTreeSet;
+
 use bincode::{Decode, Encode};
 
 use super::{AuditScores, DOUBTERS_MIN, DOUBTFUL, pooled};
@@ -60,6 +62,15 @@ impl Watch {
 }
 
 impl AuditScores<'_> {
+    /// Whether more auditors than may lie have repeated a member, and all have found the draws that
+    /// it has sent. On such a plateau, further audits would show nothing either.
+    fn has_only_draws(&self, origin: Origin) -> bool {
+        let samples = self.heights.iter().flat_map(|height| height.iter());
+        let mut samples = samples.filter(|sample| sample.origin == origin);
+        let auditors: BTreeSet<Origin> = samples.clone().map(|sample| sample.auditor).collect();
+        self.has_draws && auditors.len() > self.third && samples.all(|sample| sample.count == 0)
+    }
+
     /// The additional audits among these members. At most as many are watched as may lie, and one more.
     pub fn watch(&self, working: &[Origin], suspected: &[Origin]) -> Watch {
         if working.len() <= DOUBTERS_MIN {
@@ -71,7 +82,7 @@ impl AuditScores<'_> {
             match pooled(samples, 0) {
                 _ if suspected.contains(&origin) => Some(-2.0),
                 Some(pooled) => (pooled.correlation < DOUBTFUL).then_some(pooled.correlation),
-                None => Some(DOUBTFUL),
+                None => (!self.has_only_draws(origin)).then_some(DOUBTFUL),
             }
         };
         let mut doubted: Vec<(f64, Origin)> =
@@ -124,6 +135,15 @@ mod tests {
             |auditor| both.origins(Height(4), Origin(auditor), 6, |origin| origin.0 != auditor);
         assert_eq!(origins(0), [Origin(4), Origin(5)]);
         assert_eq!(origins(5), [Origin(4), Origin(3)]);
+    }
+
+    #[test]
+    fn members_on_a_plateau_are_not_watched() {
+        let draws = [(0, 1), (0, 2), (1, 0), (1, 2), (2, 0), (2, 1), (3, 0)];
+        let samples = draws.map(|(origin, auditor)| Sample::new(Origin(auditor), Origin(origin)));
+        let scores = AuditScores::new(Height(3), [&samples[..]].into_iter(), 1, |_| true);
+        let watch = scores.with_draws().watch(&[0, 1, 2, 3].map(Origin), &[]);
+        assert_eq!(watch.members, [Origin(3)], "one auditor alone may be an accomplice");
     }
 
     #[test]

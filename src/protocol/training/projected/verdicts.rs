@@ -181,5 +181,6 @@ fn scores_with<'a>(
         .zip(audited)
         .map(|(own, audited)| if audited.is_some_and(is_undone) { &[] } else { own });
     let counts = |auditor: Origin| !failed.contains_key(&auditor);
-    AuditScores::new(Height(height), samples, audit::faulty_auditors(left), counts)
+    let scores = AuditScores::new(Height(height), samples, audit::faulty_auditors(left), counts);
+    if manifest.weighs_pairs() { scores.with_draws() } else { scores }
 }
