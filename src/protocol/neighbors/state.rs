@@ -250,8 +250,7 @@ impl Neighbors {
             return false;
         }
         if let Some(present) = deciding.present(now) {
-            let ids = present.iter().map(|node| node.id).collect();
-            if link.announcing.sends(ids, run.config.repeat_pause_min, now) {
+            if let Some(present) = link.announcing.news(present, run.config.repeat_pause_min, now) {
                 self.send_frame(peer, &Frame::Start { present, founding: None }, out);
             }
             return false;
