@@ -60,6 +60,11 @@ impl Problem {
         KeyedRng::new("rumormill v26 search", &self.manifest.draws(), &[&plan.to_le_bytes()])
     }
 
+    /// Whether the run has a budget of calls.
+    pub fn limits_calls(&self) -> bool {
+        self.calls_max.is_some()
+    }
+
     fn has_audits(&self) -> bool {
         self.manifest.subspace.audit_permille > 0
     }

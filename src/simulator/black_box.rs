@@ -394,6 +394,13 @@ mod tests {
 
     #[test]
     #[ignore = "longer: takes a few seconds"]
+    fn audits_on_a_plateau_add_few_calls() {
+        let calls = Trial { audits: 50, ..in_pairs(Task::Slope, 4, 12_000) }.run(1).calls;
+        assert!(calls < 15_600, "{calls}");
+    }
+
+    #[test]
+    #[ignore = "longer: takes a few seconds"]
     fn audits_exclude_a_liar_and_no_honest_member_among_draws() {
         let lie = Some(FaultKind::LargestOpposing);
         let trial = Trial { lie, audits: 50, ..in_pairs(Task::Slope, 4, 12_000) };

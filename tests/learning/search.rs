@@ -208,6 +208,17 @@ fn beside_a_slow_member_nobody_waits_and_all_calls_count() {
 }
 
 #[test]
+fn quick_calls_on_slow_links_do_not_use_up_the_budget_in_a_few_plans() {
+    let network = Setup::valley(10, 1500).finished(|network| {
+        network.links.model.latency = Time::from_millis(200);
+        for node in &mut network.nodes {
+            node.pass_time = Time::from_millis(30);
+        }
+    });
+    assert!(best(&network) < 1e-9, "{}", best(&network));
+}
+
+#[test]
 fn a_member_with_another_function_is_named_to_all_within_40_calls_and_forgotten() {
     for (members, seed) in [2, 3, 4, 7].into_iter().flat_map(|it| [(it, 1), (it, 2)]) {
         let buggy = members - 1;

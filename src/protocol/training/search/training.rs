@@ -248,6 +248,9 @@ impl SearchTraining {
     /// Goes on from the certified state.
     fn follow(&mut self, node: Context<'_>, now: Time, out: &mut Vec<Output>) {
         let deciding = node.deciding;
+        if let Some(due) = self.due(node.run) {
+            self.worker.note_decision(now.since(due));
+        }
         self.certified = deciding.certified();
         if let Some(search) = deciding.state().search() {
             self.search = Arc::clone(search);

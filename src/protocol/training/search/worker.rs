@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 
 use crate::base::id::Origin;
+use crate::base::statistics::lower_median;
 use crate::base::time::Time;
 use crate::search::record::{CALLS_MAX, Place, Record};
 use crate::search::{Candidate, Coded, Job, JobId, Plan, Problem, Search};
@@ -12,6 +13,10 @@ use crate::search::{Candidate, Coded, Job, JobId, Plan, Problem, Search};
 /// since that takes about as long, and calls from an older plan teach less.
 const CHEAP_S: f64 = 0.02;
 
+/// If the calls are limited, one is also cheap if a decision takes this many times as long. A few
+/// plans would use up all calls otherwise.
+const DECISION_CALLS: f64 = 8.0;
+
 /// With cheap calls, all members together make at least this number in a height. Fewer would teach no
 /// more.
 const BATCH_MIN: usize = 4;
@@ -19,8 +24,24 @@ const BATCH_MIN: usize = 4;
 /// With other calls, each worker may be this number of calls ahead of the decisions.
 const AHEAD_MAX: usize = 16;
 
-/// The usual time of a call is the median of this number.
+/// The usual time of a call or a decision is the median of this number.
 const TIMES: usize = 7;
+
+/// The last times that something has taken.
+#[derive(Default)]
+struct Times(VecDeque<Time>);
+
+impl Times {
+    fn note(&mut self, time: Time) {
+        self.0.push_front(time);
+        self.0.truncate(TIMES);
+    }
+
+    /// The usual seconds. They are zero before the first time.
+    fn usual_s(&self) -> f64 {
+        lower_median(self.0.iter().map(|time| time.as_secs_f64())).unwrap_or(0.0)
+    }
+}
 
 /// What a call is for.
 enum Task {
@@ -58,7 +79,8 @@ pub(super) struct Worker {
     row: (u64, u16),
     /// The serial numbers of the open cases that it has begun to repeat.
     repeated: BTreeSet<u64>,
-    times: VecDeque<Time>,
+    call_times: Times,
+    decision_times: Times,
 }
 
 impl Worker {
@@ -70,15 +92,24 @@ impl Worker {
             finished: VecDeque::new(),
             row: (0, 0),
             repeated: BTreeSet::new(),
-            times: VecDeque::new(),
+            call_times: Times::default(),
+            decision_times: Times::default(),
         }
     }
 
     /// The usual seconds of a call. They are zero before the first one has ended.
     pub(super) fn call_s(&self) -> f64 {
-        let mut times: Vec<Time> = self.times.iter().copied().collect();
-        times.sort_unstable();
-        times.get(times.len().saturating_sub(1) / 2).map_or(0.0, |time| time.as_secs_f64())
+        self.call_times.usual_s()
+    }
+
+    /// Notes how long a decision `took` after its height was due.
+    pub(super) fn note_decision(&mut self, took: Time) {
+        self.decision_times.note(took);
+    }
+
+    fn has_cheap_calls(&self, problem: &Problem) -> bool {
+        let is_outrun = DECISION_CALLS * self.call_s() < self.decision_times.usual_s();
+        self.call_s() < CHEAP_S || (problem.limits_calls() && is_outrun)
     }
 
     pub(super) fn running(&self) -> usize {
@@ -93,7 +124,7 @@ impl Worker {
     /// The number of calls for which it wants a height.
     pub(super) fn share(&self, Moment { problem, search, active, .. }: Moment<'_>) -> usize {
         let batch = search.batch(problem).max(BATCH_MIN).div_ceil(active.max(1));
-        let least = if self.call_s() < CHEAP_S { batch } else { 1 };
+        let least = if self.has_cheap_calls(problem) { batch } else { 1 };
         least.max(self.workers).min(CALLS_MAX)
     }
 
@@ -107,8 +138,11 @@ impl Worker {
         if let Some(case) = asked.find(|case| !self.repeated.contains(&case.serial())) {
             return Some(Some(case.serial()));
         }
-        let ahead =
-            if self.call_s() < CHEAP_S { self.share(moment) } else { AHEAD_MAX * self.workers };
+        let ahead = if self.has_cheap_calls(problem) {
+            self.share(moment)
+        } else {
+            AHEAD_MAX * self.workers
+        };
         let allowed = search.calls_left(problem).div_ceil(active.max(1) as u64).min(ahead as u64);
         let has_room = ((self.running.len() + self.finished.len()) as u64) < allowed;
         let has_place = self.row != (search.plan().number(), u16::MAX);
@@ -158,8 +192,7 @@ impl Worker {
     /// Takes the `value` of a call. Returns whether that was a repetition, or `None` if it is unknown.
     pub(super) fn finish(&mut self, id: JobId, value: f64, now: Time) -> Option<bool> {
         let (task, began) = self.running.remove(&id)?;
-        self.times.push_front(now.since(began));
-        self.times.truncate(TIMES);
+        self.call_times.note(now.since(began));
         let is_repetition = matches!(task, Task::Repeat { .. });
         self.finished.push_back(match task {
             Task::Repeat { serial } => Finished::Repeat { serial, value },
