@@ -99,18 +99,22 @@ fn unzip(bytes: &[u8], most: u64) -> Result<Option<Unpacked>, String> {
     let mut copy = |index: usize, out: &mut dyn io::Write, most: u64| {
         io::copy(&mut archive.by_index(index)?.take(most), out)
     };
-    if files.iter().any(|(_, name)| name == "xl/workbook.xml") {
+    if files.iter().any(|(_, name)| ["content.xml", "xl/workbook.bin"].contains(&&**name)) {
+        return Err(
+            "this kind of spreadsheet is not read; save the table as .xlsx or \"CSV UTF-8\"".into(),
+        );
+    }
+    // An Office file names its main part in these relationships, and may have backslashes in its paths.
+    if files
+        .iter()
+        .any(|(_, name)| ["_rels/.rels", "_rels\\.rels", "xl/workbook.xml"].contains(&&**name))
+    {
         // The sizes that an archive names may be wrong, and the reader of workbooks has no limit.
         let mut left = most + 1;
         for (index, _) in &files {
             left -= copy(*index, &mut io::sink(), left).map_err(damaged)?;
         }
         return if left == 0 { Err(too_long(most)) } else { Ok(None) };
-    }
-    if files.iter().any(|(_, name)| ["content.xml", "xl/workbook.bin"].contains(&&**name)) {
-        return Err(
-            "this kind of spreadsheet is not read; save the table as .xlsx or \"CSV UTF-8\"".into(),
-        );
     }
     let is_hidden = |part: &str| {
         (part.starts_with('.') && part != ".") || ["__MACOSX", "Thumbs.db"].contains(&part)

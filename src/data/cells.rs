@@ -41,7 +41,8 @@ pub struct Columns {
     /// Whether labels that are nearly the same are one class. `None` if the labels decide.
     pub spellings: Option<Spellings>,
     /// Whether a table is read as releases up to 0.8.0 did it: row numbers are features, -999 is a
-    /// number, each spelling is a class, and equal rows are always held out together.
+    /// number, each spelling is a class, and equal rows are always held out together. The keys in a
+    /// conversation are sorted, Parquet's durations have their file's unit, and text has few encodings.
     pub is_literal: bool,
     /// Labels that are read as others, each as `OLD=NEW`.
     pub renamed_labels: Vec<String>,

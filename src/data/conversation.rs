@@ -9,7 +9,7 @@
 //! | `text` | no conversation, but a text of which every token counts |
 //!
 //! A row's `system` is the first message, and its `history` has earlier questions and answers. Of `chosen` and `rejected`, the first is
-//! the answer. Keys may have capitals. Everything else that a message has, such as `tool_calls` or `reasoning_content`, reaches the chat template. The model does not
+//! the answer. Keys may have capitals. Everything else that a message has, such as `tool_calls` or `reasoning_content`, reaches the chat template, with its keys in their order. The model does not
 //! learn messages with a `weight` of 0.
 //!
 //! The first line of the table that fits counts. All other keys are columns, which a reward can read. In the dataset, a
@@ -18,7 +18,8 @@
 use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
-use serde_json::{Map, Value};
+
+use crate::json::{Json, Object};
 
 /// A message of a conversation.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
@@ -29,19 +30,21 @@ pub struct Message {
     pub content: String,
     /// What else the message has.
     #[serde(flatten)]
-    pub more: Map<String, Value>,
+    pub more: BTreeMap<String, Json>,
 }
 
 impl Message {
     /// A message of this author with this text.
     pub fn new(role: impl Into<String>, content: impl Into<String>) -> Message {
-        Message { role: role.into(), content: content.into(), more: Map::new() }
+        Message { role: role.into(), content: content.into(), more: BTreeMap::new() }
     }
 
     /// Whether the model learns to write this message.
     pub fn is_answer(&self) -> bool {
-        let weight = self.more.get("weight").and_then(Value::as_f64);
-        self.role == ASSISTANT && weight != Some(0.0)
+        let weight = self.more.get("weight");
+        let is_skipped =
+            matches!(weight, Some(Json::Number(weight)) if weight.as_f64() == Some(0.0));
+        self.role == ASSISTANT && !is_skipped
     }
 }
 
@@ -74,7 +77,7 @@ pub struct Example {
     pub text: String,
     /// The row's other columns.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
-    pub columns: BTreeMap<String, Value>,
+    pub columns: BTreeMap<String, Json>,
 }
 
 /// Keys that make a JSON object instruction data, whatever other keys it has.
@@ -85,7 +88,7 @@ const OTHER_KEYS: [&str; 4] = ["text", "completion", "response", "output"];
 
 /// Whether a JSON object is instruction data, and not a text with a class. `labels` are the names of columns with
 /// classes.
-pub fn is_example(object: &Map<String, Value>, labels: &[&str]) -> bool {
+pub fn is_example(object: &Object, labels: &[&str]) -> bool {
     let has = |key: &&str| object.keys().any(|own| own.eq_ignore_ascii_case(key));
     KEYS.iter().any(has) || (has(&"text") && !labels.iter().any(has))
 }
@@ -95,25 +98,25 @@ impl Example {
     ///
     /// # Errors
     /// What is missing or has another form, and what would fit.
-    pub fn from_json(
-        mut object: Map<String, Value>,
-        needs_answer: bool,
-    ) -> Result<Example, String> {
+    pub fn from_json(mut object: Object, needs_answer: bool) -> Result<Example, String> {
         for key in KEYS.iter().chain(&OTHER_KEYS) {
-            let capital = object.keys().find(|own| own.eq_ignore_ascii_case(key)).cloned();
-            if let Some(value) =
-                capital.filter(|_| !object.contains_key(*key)).and_then(|own| object.remove(&own))
+            let capital = object.keys().filter(|own| own.eq_ignore_ascii_case(key)).min().cloned();
+            if let Some(value) = capital
+                .filter(|_| !object.contains_key(*key))
+                .and_then(|own| object.shift_remove(&own))
             {
                 object.insert((*key).into(), value);
             }
         }
         let mut messages = match () {
-            () if object.contains_key("messages") => list(object.remove("messages"), "messages")?,
+            () if object.contains_key("messages") => {
+                list(object.shift_remove("messages"), "messages")?
+            }
             () if object.contains_key("conversations") => {
-                list(object.remove("conversations"), "conversations")?
+                list(object.shift_remove("conversations"), "conversations")?
             }
             () if object.contains_key("prompt") => {
-                let mut messages = side(object.remove("prompt"), "prompt", "user")?;
+                let mut messages = side(object.shift_remove("prompt"), "prompt", "user")?;
                 if let Some(completion) = given(&mut object, &["completion", "response", "answer"])
                 {
                     messages.extend(side(Some(completion), "completion", ASSISTANT)?);
@@ -121,7 +124,7 @@ impl Example {
                 messages
             }
             () if object.contains_key("instruction") => {
-                let mut asked = text(object.remove("instruction"), "instruction")?;
+                let mut asked = text(object.shift_remove("instruction"), "instruction")?;
                 if let Some(input) = given(&mut object, &["input", "context"]) {
                     let input = text(Some(input), "input")?;
                     asked += if input.is_empty() { "" } else { "\n\n" };
@@ -134,7 +137,7 @@ impl Example {
                 messages
             }
             () if object.contains_key("text") => {
-                let text = text(object.remove("text"), "text")?;
+                let text = text(object.shift_remove("text"), "text")?;
                 if text.trim().is_empty() {
                     return Err("the text is empty; take the row out".into());
                 }
@@ -160,10 +163,10 @@ impl Example {
         let history = history(&mut object);
         messages.splice(usize::from(has_system)..usize::from(has_system), history);
         if !has_system
-            && let Some(Value::String(system)) =
-                object.get("system").filter(|system| *system != "").cloned()
+            && let Some(Json::String(system)) =
+                object.get("system").filter(|system| system.as_str() != Some("")).cloned()
         {
-            object.remove("system");
+            object.shift_remove("system");
             messages.insert(0, Message::new("system", system));
         }
         if needs_answer && !messages.iter().any(Message::is_answer) {
@@ -181,15 +184,16 @@ impl Example {
 
     /// Whether the row marks its answer as a bad one, as data for KTO do.
     pub fn is_unwanted(&self) -> bool {
-        !self.messages.is_empty() && self.columns.get("label") == Some(&Value::Bool(false))
+        !self.messages.is_empty() && self.columns.get("label") == Some(&Json::Bool(false))
     }
 
     /// The keys of the row that have a value, but mean nothing to the model.
     pub(super) fn unread_keys(&self) -> impl Iterator<Item = &String> {
-        let is_mark = |key: &str, value: &Value| {
-            !self.messages.is_empty() && key == "label" && value.is_boolean()
+        let is_mark = |key: &str, value: &Json| {
+            !self.messages.is_empty() && key == "label" && matches!(value, Json::Bool(_))
         };
-        let filled = self.columns.iter().filter(|(_, value)| !value.is_null() && *value != "");
+        let filled =
+            self.columns.iter().filter(|(_, value)| !value.is_null() && value.as_str() != Some(""));
         filled.filter(move |(key, value)| !is_mark(key, value)).map(|(key, _)| key)
     }
 
@@ -219,18 +223,18 @@ impl Example {
 }
 
 /// The value of the first of these keys that is there and not null.
-fn given(object: &mut Map<String, Value>, keys: &[&str]) -> Option<Value> {
+fn given(object: &mut Object, keys: &[&str]) -> Option<Json> {
     let key = keys.iter().find(|key| object.get(**key).is_some_and(|value| !value.is_null()))?;
-    object.remove(*key)
+    object.shift_remove(*key)
 }
 
 /// Takes the earlier messages out of a row: pairs of a question and its answer.
-fn history(object: &mut Map<String, Value>) -> Vec<Message> {
+fn history(object: &mut Object) -> Vec<Message> {
     let pairs = object
         .get("history")
-        .and_then(|history| Vec::<(String, String)>::deserialize(history).ok());
+        .and_then(|history| Vec::<(String, String)>::deserialize(serde_json::json!(history)).ok());
     let Some(pairs) = pairs.filter(|pairs| !pairs.is_empty()) else { return Vec::new() };
-    object.remove("history");
+    object.shift_remove("history");
     pairs
         .into_iter()
         .flat_map(|(asked, answer)| [Message::new("user", asked), Message::new(ASSISTANT, answer)])
@@ -238,19 +242,19 @@ fn history(object: &mut Map<String, Value>) -> Vec<Message> {
 }
 
 /// A text or a list of messages. A text is a message of `role`.
-fn side(value: Option<Value>, key: &str, role: &str) -> Result<Vec<Message>, String> {
+fn side(value: Option<Json>, key: &str, role: &str) -> Result<Vec<Message>, String> {
     match value {
-        value @ Some(Value::Array(_)) => list(value, key),
+        value @ Some(Json::Array(_)) => list(value, key),
         value => Ok(vec![Message::new(role, text(value, key)?)]),
     }
 }
 
-fn list(value: Option<Value>, key: &str) -> Result<Vec<Message>, String> {
-    let Some(Value::Array(items)) = value else {
+fn list(value: Option<Json>, key: &str) -> Result<Vec<Message>, String> {
+    let Some(Json::Array(items)) = value else {
         return Err(format!("{key:?} is no list of messages with role and content"));
     };
-    let message = |(index, item): (usize, Value)| {
-        let Value::Object(mut item) = item else {
+    let message = |(index, item): (usize, Json)| {
+        let Json::Object(mut item) = item else {
             return Err(format!(
                 "message {} in {key:?} is no object with role and content",
                 index + 1
@@ -266,22 +270,24 @@ fn list(value: Option<Value>, key: &str) -> Result<Vec<Message>, String> {
             content => text(content, &name("content"))?,
         };
         item.retain(|_, value| !value.is_null());
-        Ok(Message { role: known_role(&role), content, more: item })
+        Ok(Message { role: known_role(&role), content, more: item.into_iter().collect() })
     };
     items.into_iter().enumerate().map(message).collect()
 }
 
 /// A text, a number, or a list of parts with texts.
-fn text(value: Option<Value>, key: &str) -> Result<String, String> {
+fn text(value: Option<Json>, key: &str) -> Result<String, String> {
     match value {
-        Some(Value::String(text)) => Ok(text),
-        Some(Value::Number(number)) => Ok(number.to_string()),
-        Some(Value::Array(parts)) => {
-            let part = |mut part: Value| match part.get_mut("text").map(Value::take) {
-                Some(Value::String(text)) => Ok(text),
+        Some(Json::String(text)) => Ok(text),
+        Some(Json::Number(number)) => Ok(number.to_string()),
+        Some(Json::Array(parts)) => {
+            let part = |part: &Json| match part {
+                Json::Object(part) if let Some(Json::String(text)) = part.get("text") => {
+                    Ok(text.clone())
+                }
                 _ => Err(format!("{key} has a part without text; only texts can be read")),
             };
-            parts.into_iter().map(part).collect()
+            parts.iter().map(part).collect()
         }
         _ => Err(format!("{key} is no text")),
     }
@@ -296,7 +302,10 @@ mod tests {
         assert_eq!(Example::from_row(&example.to_row()).unwrap(), example);
         let messages =
             example.messages.iter().map(|message| format!("{}: {}", message.role, message.content));
-        let columns = example.columns.iter().map(|(name, value)| format!("{name}={value}"));
+        let columns = example
+            .columns
+            .iter()
+            .map(|(name, value)| format!("{name}={}", serde_json::json!(value)));
         let text = Some(example.text.clone()).filter(|text| !text.is_empty());
         Ok(messages.chain(text).chain(columns).collect::<Vec<_>>().join(" | "))
     }
@@ -342,11 +351,11 @@ mod tests {
     fn a_message_keeps_what_else_it_has() {
         let json = r#"{"messages": [{"role": "user", "content": "2+2?"},
             {"role": "assistant", "content": "5", "weight": 0},
-            {"role": "assistant", "content": null, "tool_calls": [{"function": {"name": "add"}}]}]}"#;
+            {"role": "assistant", "content": null, "tool_calls": [{"name":"add","arguments":{"b":2,"a":2}}]}]}"#;
         let example = Example::from_json(serde_json::from_str(json).unwrap(), true).unwrap();
         let answers: Vec<bool> = example.messages.iter().map(Message::is_answer).collect();
         assert_eq!(answers, [false, false, true]);
-        assert_eq!(example.messages[2].more["tool_calls"][0]["function"]["name"], "add");
+        assert!(example.to_row().contains(r#"[{"name":"add","arguments":{"b":2,"a":2}}]"#));
         assert_eq!(Example::from_row(&example.to_row()).unwrap(), example);
     }
 

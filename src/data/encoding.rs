@@ -2,7 +2,11 @@
 
 use std::borrow::Cow;
 
-use encoding_rs::{UTF_16BE, UTF_16LE, WINDOWS_1252};
+use chardetng::{EncodingDetector, Iso2022JpDetection, Utf8Detection};
+use encoding_rs::{Encoding, UTF_8};
+
+/// The number of bytes from which an encoding is guessed. That takes far longer than decoding them.
+const GUESSED_LEN: usize = 1 << 20;
 
 /// A text, and what people should know of its encoding.
 pub(super) type Decoded<'a> = (Cow<'a, str>, Option<String>);
@@ -12,15 +16,14 @@ pub(super) type Decoded<'a> = (Cow<'a, str>, Option<String>);
 /// # Errors
 /// If the bytes are no text. The message names the remedy.
 pub(super) fn text(bytes: &[u8]) -> Result<Decoded<'_>, String> {
+    refuse_other_formats(bytes)?;
     let (text, note) = decoded(bytes)?;
     // Programs of the first Macs end lines so.
     let is_old = text.contains('\r') && !text.contains('\n');
     Ok((if is_old { text.replace('\r', "\n").into() } else { text }, note))
 }
 
-/// UTF-16 is known by its mark, or by the zeros between its letters. What is neither that nor UTF-8 is read as Windows-1252, as
-/// older western programs write it.
-fn decoded(bytes: &[u8]) -> Result<Decoded<'_>, String> {
+fn refuse_other_formats(bytes: &[u8]) -> Result<(), String> {
     if bytes.starts_with(b"\xd0\xcf\x11\xe0") {
         return Err("this is an old spreadsheet; save the table as .xlsx or \"CSV UTF-8\"".into());
     }
@@ -36,34 +39,37 @@ fn decoded(bytes: &[u8]) -> Result<Decoded<'_>, String> {
             ));
         }
     }
-    let wide = match bytes {
-        [0xff, 0xfe, ..] => Some(UTF_16LE),
-        [0xfe, 0xff, ..] => Some(UTF_16BE),
-        [0, letter, 0, _, ..] if *letter != 0 => Some(UTF_16BE),
-        [letter, 0, _, 0, ..] if *letter != 0 => Some(UTF_16LE),
-        _ => None,
-    };
-    if let Some(encoding) = wide {
-        let (text, has_errors) = encoding.decode_with_bom_removal(bytes);
-        return match has_errors {
-            false => Ok((Cow::Owned(text.into_owned()), None)),
-            true => Err("the text is no complete UTF-16; save it as UTF-8".into()),
-        };
+    Ok(())
+}
+
+fn decoded(bytes: &[u8]) -> Result<Decoded<'_>, String> {
+    // The guess begins with the first word that is no UTF-8.
+    let valid = &bytes[..Encoding::utf8_valid_up_to(bytes)];
+    let word = valid.iter().rposition(u8::is_ascii_whitespace).unwrap_or(0);
+    let end = bytes.len().min(valid.len() + GUESSED_LEN);
+    let mut detector = EncodingDetector::new(Iso2022JpDetection::Deny);
+    detector.feed(&bytes[word..end], end == bytes.len());
+    let (text, encoding, has_errors) = detector.guess(None, Utf8Detection::Allow).decode(bytes);
+
+    let line = || 1 + valid.iter().filter(|byte| **byte == b'\n').count();
+    let name = encoding.name();
+    if has_errors {
+        return Err(format!("the text is no complete {name}; save it as UTF-8"));
     }
-    let bytes = bytes.strip_prefix(b"\xef\xbb\xbf").unwrap_or(bytes);
-    let wrong = match std::str::from_utf8(bytes) {
-        Ok(text) => return Ok((Cow::Borrowed(text), None)),
-        Err(error) => error.valid_up_to(),
-    };
-    let line = 1 + bytes[..wrong].iter().filter(|byte| **byte == b'\n').count();
+    if text.chars().take(2).any(|letter| letter == '\0') {
+        return Err("this is no text, or UTF-16 without a byte order mark; save it as UTF-8".into());
+    }
+    if encoding == UTF_8 || Encoding::for_bom(bytes).is_some() {
+        return Ok((text, None));
+    }
     if bytes.iter().any(|byte| *byte < b'\t' || (0x0e..0x20).contains(byte)) {
-        return Err(format!("line {line} is no text; save the file as UTF-8"));
+        return Err(format!("line {} is no text; save the file as UTF-8", line()));
     }
-    let (text, _) = WINDOWS_1252.decode_without_bom_handling(bytes);
     let note = format!(
-        "warning: line {line} is not UTF-8, so the file is read as Windows-1252 (Latin-1); save it as UTF-8 if letters look wrong"
+        "warning: line {} is not UTF-8, so the file is read as {name}; save it as UTF-8 if letters look wrong",
+        line()
     );
-    Ok((Cow::Owned(text.into_owned()), Some(note)))
+    Ok((text, Some(note)))
 }
 
 #[cfg(test)]
@@ -83,13 +89,13 @@ mod tests {
             marked(b"\xef\xbb\xbf", is.as_bytes()),
             marked(b"\xff\xfe", &little),
             marked(b"\xfe\xff", &big),
-            little,
-            big,
             latin.clone(),
         ] {
             assert_eq!(text(&bytes).unwrap().0, is, "{bytes:?}");
         }
         assert!(text(&latin).unwrap().1.unwrap().contains("line 1"));
+        let russian = "город;число\nМосква;5\nСанкт-Петербург;7\n";
+        assert_eq!(text(&encoding_rs::WINDOWS_1251.encode(russian).0).unwrap().0, russian);
         assert_eq!(text(b"a;b\r1;2\r").unwrap().0, "a;b\n1;2\n");
     }
 
@@ -101,6 +107,7 @@ mod tests {
             (b"BZh91AY", "bzip2"),
             (b"a\n\xff\x01\x02", "line 2"),
             (b"\xff\xfea", "UTF-16"),
+            (b"a\0b\0", "byte order mark"),
         ] {
             let problem = text(bytes).unwrap_err();
             assert!(problem.contains(says), "{problem}");

@@ -8,7 +8,8 @@ use std::path::{Path, PathBuf};
 use super::archive;
 use super::cells::Columns;
 use super::folder::{self, FolderTable, Split};
-use super::sheet::{self, Object, Sheet};
+use super::json::Object;
+use super::sheet::{self, Sheet};
 use super::{excerpt, listed};
 use rumormill_base::progress;
 
@@ -226,6 +227,14 @@ impl DataFile {
         Some(held_out)
     }
 
+    /// This file with the text that releases up to 0.8.0 have found in it, if that may be another one.
+    pub(super) fn as_released(&self) -> Option<DataFile> {
+        if matches!(self.format, Some(FileFormat::Workbook | FileFormat::Parquet)) {
+            return None;
+        }
+        Some(DataFile { bytes: super::released::recoded(&self.bytes)?, ..self.clone() })
+    }
+
     /// The name of a folder's first file, for people.
     pub(super) fn first_part(&self) -> String {
         self.parts.first().map(|(path, _)| excerpt(&path.to_string_lossy())).unwrap_or_default()
@@ -273,7 +282,14 @@ impl DataFile {
                     sheet::parquet::Intervals::LeftOut
                 };
                 let has_labels = columns.label.is_some();
-                sheet::parquet::read(&self.parts(), order, &self.notes, has_labels, intervals)
+                sheet::parquet::read(
+                    &self.parts(),
+                    order,
+                    &self.notes,
+                    has_labels,
+                    intervals,
+                    columns.is_literal,
+                )
             }
             Some(FileFormat::Jsonl) => sheet::json::read(&self.bytes),
             format => Sheet::of_text(&self.bytes, format == Some(FileFormat::Tsv), of_numbers),

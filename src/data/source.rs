@@ -408,11 +408,13 @@ impl DataSource {
             (None, None | Some(FileFormat::Plain)) => looks_like_libsvm(&file.bytes),
             (None, format) => format == Some(FileFormat::Libsvm),
         };
+        let released = if columns.is_literal { file.as_released() } else { None };
+        let file = released.as_ref().unwrap_or(file);
         // Beside its numbers, a table may have a column that is called as in conversations.
         let has_chosen = model.is_some() || columns.label.is_some() || !columns.ignored.is_empty();
         let raw = match self.content {
             Content::Conversations { needs_answer } => {
-                text::conversations(file, needs_answer).map_err(|error| error.to_string())
+                text::conversations(file, &columns, needs_answer).map_err(|error| error.to_string())
             }
             Content::Texts => text::read(file, &columns).map_err(|error| error.to_string()),
             _ if self.format == Some(DataFormat::Idx) => {

@@ -14,7 +14,8 @@ use thiserror::Error;
 use super::cells::{Columns, Missing, is_name_of_labels, numbered, position};
 use super::conversation::{self, Example};
 use super::file::{DataFile, FileFormat};
-use super::sheet::{Object, SAMPLE, Sheet, repeats};
+use super::json::{Json, Object};
+use super::sheet::{SAMPLE, Sheet, repeats};
 use super::{Raw, Scaling, TableHead, Values, excerpt, listed};
 
 /// Minimum length of a row of running text, in bytes. The row ends with the line in which it reaches this length.
@@ -156,9 +157,16 @@ fn first_object(file: &DataFile) -> Option<Object> {
 ///
 /// # Errors
 /// At the first object that is no conversation. The objects of a list are counted instead of lines.
-pub fn conversations(file: &DataFile, needs_answer: bool) -> Result<Raw, TextError> {
+pub fn conversations(
+    file: &DataFile,
+    columns: &Columns,
+    needs_answer: bool,
+) -> Result<Raw, TextError> {
     let (mut texts, mut unwanted, mut unused) = (Vec::new(), 0, BTreeSet::new());
-    let note = file.objects(&mut |object, line| {
+    let note = file.objects(&mut |mut object, line| {
+        if columns.is_literal {
+            object.values_mut().for_each(Json::sort_keys);
+        }
         let example = Example::from_json(object, needs_answer)
             .map_err(|problem| format!("line {line}: {problem}"))?;
         let keys = example.unread_keys().take(SAMPLE.saturating_sub(unused.len()));

@@ -13,6 +13,8 @@ const OPTIONAL: &str = "tokenizer_config.json";
 #[derive(Clone, Copy)]
 enum Fault {
     Status(u16),
+    /// It hides the model, as from a token without access.
+    Hidden,
     /// It asks to wait for a second.
     RateLimit,
     /// The answer ends before its stated length.
@@ -49,12 +51,19 @@ impl Hub {
                 asked.lock().unwrap().push(path.to_owned());
                 let name = path.rsplit('/').next().unwrap();
                 let body = std::fs::read(folder.join(name)).unwrap_or_default();
-                let fault = (name == file).then(|| faults.pop()).flatten();
-                let wait = matches!(fault, Some(Fault::RateLimit));
-                let wait = if wait { "ratelimit: \"resolvers\";r=0;t=1\r\n" } else { "" };
+                let is_head = head[0].starts_with("HEAD");
+                // Of a file that is there, the download fails, and not the question for its size.
+                let may_fail = name == file && (!is_head || body.is_empty());
+                let fault = may_fail.then(|| faults.pop()).flatten();
+                let cause = match fault {
+                    Some(Fault::RateLimit | Fault::Status(429)) => "retry-after: 1\r\n",
+                    Some(Fault::Hidden) => "x-error-code: RepoNotFound\r\n",
+                    _ => "",
+                };
                 let (status, sent) = match fault {
                     Some(Fault::Status(status)) => (status, body.len()),
                     Some(Fault::RateLimit) => (429, body.len()),
+                    Some(Fault::Hidden) => (404, body.len()),
                     Some(Fault::Cut) => (200, body.len() / 2),
                     Some(Fault::Silence) => {
                         silent.push(stream);
@@ -62,10 +71,10 @@ impl Hub {
                     }
                     None if head.iter().any(|line| line.ends_with("Bearer stale")) => (401, 0),
                     None if body.is_empty() => (404, 0),
-                    None => (200, if head[0].starts_with("HEAD") { 0 } else { body.len() }),
+                    None => (200, if is_head { 0 } else { body.len() }),
                 };
                 let fields = format!(
-                    "{wait}x-repo-commit: {COMMIT}\r\ncontent-length: {}\r\nconnection: close",
+                    "{cause}etag: \"1\"\r\nx-repo-commit: {COMMIT}\r\ncontent-length: {}\r\nconnection: close",
                     body.len()
                 );
                 let head = format!("HTTP/1.1 {status} -\r\n{fields}\r\n\r\n");
@@ -147,4 +156,13 @@ fn a_download_that_breaks_off_or_stalls_is_repeated() {
     let [cached, served] = folders
         .map(|folder| std::fs::read(hub.home.path(&folder).join("model.safetensors")).unwrap());
     assert!(cached == served);
+}
+
+#[test]
+#[ignore = "longer: takes a few seconds"]
+fn a_private_model_arrives_once_access_is_granted() {
+    let hub = Hub::new("config.json", &[Fault::Hidden]);
+    let revision = format!("@{COMMIT}");
+    assert!(hub.init(&revision, &[], 1).stderr.contains("needs a valid token"));
+    hub.init(&revision, &[], 0);
 }

@@ -14,18 +14,29 @@ use serde_json::ser::{Formatter, PrettyFormatter, Serializer};
 use time::{OffsetDateTime, format_description};
 
 use super::folder::{self, FolderError};
+use rumormill_data::conversation::ASSISTANT;
 pub use rumormill_data::conversation::Message;
 use rumormill_data::file::Look;
+use rumormill_data::json::Json;
 
 /// The template with which a model reads conversations.
 pub struct ChatTemplate {
     environment: Environment<'static>,
     bos: String,
     eos: String,
+    /// Whether it shows the calls of a message only if its text is null, as that of R1-Distill does.
+    needs_null_content: bool,
 }
 
-/// The name under which the environment holds the template.
+/// The names under which the environment holds the usual template, and the one for conversations with tools.
 const NAME: &str = "chat_template";
+const TOOL_USE: &str = "tool_use";
+
+/// The file of a folder that has the template for conversations with tools.
+pub const TOOL_TEMPLATE_FILE: &str = "additional_chat_templates/tool_use.jinja";
+
+/// The key of a message's calls of tools.
+pub(super) const CALLS: &str = "tool_calls";
 
 /// The work that one rendering may do. One unit pays for one instruction or 64 bytes, so this is at most 128 MB and a
 /// fraction of a second. A conversation of a thousand messages needs about a hundredth.
@@ -53,11 +64,40 @@ impl ChatTemplate {
         });
         let template = without_generation_marks(template);
         environment.add_template_owned(NAME, template).map_err(|error| explain(&error))?;
-        Ok(ChatTemplate { environment, bos: bos.into(), eos: eos.into() }.with_time(DAY))
+        let template = ChatTemplate {
+            environment,
+            bos: bos.into(),
+            eos: eos.into(),
+            needs_null_content: false,
+        };
+        Ok(template.with_time(DAY).fitted_to_calls())
     }
 
-    /// Reads the template of a model's folder: `chat_template.jinja`, or the entry in `tokenizer_config.json`. `None` if
-    /// the folder has none.
+    /// Adds the template for conversations with tools.
+    fn with_tool_use(mut self, template: &str) -> Result<ChatTemplate, String> {
+        let template = without_generation_marks(template);
+        self.environment.add_template_owned(TOOL_USE, template).map_err(|error| explain(&error))?;
+        Ok(self)
+    }
+
+    /// Finds out whether calls need a null text.
+    fn fitted_to_calls(mut self) -> ChatTemplate {
+        let calls =
+            r#"[{"type": "function", "function": {"name": "the_tool", "arguments": "{}"}}]"#;
+        let mut call = Message::new(ASSISTANT, "");
+        call.more.insert(CALLS.into(), serde_json::from_str(calls).expect("valid JSON"));
+        let messages = [Message::new("user", "?"), call];
+        let shows_call =
+            |own: &ChatTemplate| own.render(&messages, false).map(|text| text.contains("the_tool"));
+        if shows_call(&self) == Ok(false) {
+            self.needs_null_content = true;
+            self.needs_null_content = shows_call(&self) == Ok(true);
+        }
+        self
+    }
+
+    /// Reads the templates of a model's folder: `chat_template.jinja` and [`TOOL_TEMPLATE_FILE`], or the entry in
+    /// `tokenizer_config.json`. `None` if the folder has none.
     ///
     /// # Errors
     /// If a file cannot be read or is no valid template. The error names the file.
@@ -70,14 +110,17 @@ impl ChatTemplate {
             serde_json::from_slice(&bytes)
                 .map_err(|error| FolderError::File { path, problem: error.to_string() })
         };
-        let (own, config_name) = (path.join("chat_template.jinja"), "tokenizer_config.json");
+        let text = |name: &str| -> Result<Option<String>, FolderError> {
+            let path = path.join(name);
+            let text = folder::file(&path, look)?.map(String::from_utf8).transpose();
+            text.map_err(|error| FolderError::File { path, problem: error.to_string() })
+        };
+        let config_name = "tokenizer_config.json";
         let config = json(config_name)?;
-        let (path_of_template, template) = match folder::file(&own, look)? {
-            Some(bytes) => (own, String::from_utf8(bytes).map_err(|error| error.to_string())),
-            None => match config.get("chat_template") {
-                None | Some(serde_json::Value::Null) => return Ok(None),
-                Some(entry) => (path.join(config_name), chosen(entry)),
-            },
+        let (file, sources) = match (text("chat_template.jinja")?, &config["chat_template"]) {
+            (Some(usual), _) => ("chat_template.jinja", Ok(Sources { usual, tool_use: None })),
+            (None, serde_json::Value::Null) => return Ok(None),
+            (None, entry) => (config_name, Sources::of_entry(entry)),
         };
         let special = json("special_tokens_map.json")?;
         let mark = |name: &str| {
@@ -88,17 +131,31 @@ impl ChatTemplate {
             };
             entries.find_map(text).unwrap_or_default()
         };
-        template
-            .and_then(|text| ChatTemplate::new(&text, &mark("bos_token"), &mark("eos_token")))
-            .map(Some)
-            .map_err(|problem| FolderError::File { path: path_of_template, problem })
+        let wrong = |file: &str, problem| FolderError::File { path: path.join(file), problem };
+        let sources = sources.map_err(|problem| wrong(file, problem))?;
+        let template = ChatTemplate::new(&sources.usual, &mark("bos_token"), &mark("eos_token"));
+        let template = template.map_err(|problem| wrong(file, problem))?;
+        let (file, tool_use) = match (text(TOOL_TEMPLATE_FILE)?, sources.tool_use) {
+            (Some(tool_use), _) => (TOOL_TEMPLATE_FILE, tool_use),
+            (None, Some(tool_use)) => (file, tool_use),
+            (None, None) => return Ok(Some(template)),
+        };
+        template.with_tool_use(&tool_use).map(Some).map_err(|problem| wrong(file, problem))
     }
 
-    /// The template's text.
+    /// The usual template's text.
     pub fn source(&self) -> String {
-        self.environment
-            .get_template(NAME)
-            .map_or_else(|_| String::new(), |template| template.source().into())
+        self.source_of(NAME)
+    }
+
+    /// That of the template for conversations with tools. It is empty without one.
+    pub(super) fn tool_use_source(&self) -> String {
+        self.source_of(TOOL_USE)
+    }
+
+    fn source_of(&self, name: &str) -> String {
+        let template = self.environment.get_template(name);
+        template.map_or_else(|_| String::new(), |template| template.source().into())
     }
 
     /// Sets the time that templates see, in seconds since 1970. Some templates tell the model the date. Without this
@@ -127,12 +184,14 @@ impl ChatTemplate {
     /// As for [`ChatTemplate::render`].
     pub fn render_with(
         &self,
-        tools: Option<&serde_json::Value>,
+        tools: Option<&Json>,
         messages: &[Message],
         add_generation_prompt: bool,
     ) -> Result<String, String> {
-        let template = self.environment.get_template(NAME).map_err(|error| explain(&error))?;
-        let messages: Vec<Message> = messages.iter().map(with_thoughts).collect();
+        let for_tools = tools.and_then(|_| self.environment.get_template(TOOL_USE).ok());
+        let template = for_tools.map_or_else(|| self.environment.get_template(NAME), Ok);
+        let template = template.map_err(|error| explain(&error))?;
+        let messages: Vec<Shown<'_>> = messages.iter().map(|message| self.shown(message)).collect();
         let text = template.render(context! {
             messages => Serde(messages),
             add_generation_prompt,
@@ -143,40 +202,64 @@ impl ChatTemplate {
         });
         text.map_err(|error| explain(&error))
     }
+
+    fn shown<'a>(&self, message: &'a Message) -> Shown<'a> {
+        let Message { role, content, more } = message;
+        let is_null = self.needs_null_content && content.is_empty() && more.contains_key(CALLS);
+        let mut more: BTreeMap<&str, &Json> =
+            more.iter().map(|(key, value)| (&**key, value)).collect();
+        if let Some(thoughts) = thoughts(message) {
+            more.entry("thinking").or_insert(thoughts);
+            more.insert("reasoning_content", thoughts);
+        }
+        Shown { role, content: (!is_null).then_some(content), more }
+    }
 }
 
-/// The message with its thoughts under the keys that templates read, whichever key its dataset has.
-fn with_thoughts(message: &Message) -> Message {
-    let mut message = message.clone();
-    let keys = ["reasoning_content", "thinking", "reasoning"];
-    if let Some(thoughts) = keys.iter().find_map(|key| message.more.get(*key)).cloned() {
-        message.more.entry("thinking").or_insert_with(|| thoughts.clone());
-        message.more.insert("reasoning_content".into(), thoughts);
-    }
-    message
+/// A message as templates read it.
+#[derive(Serialize)]
+struct Shown<'a> {
+    role: &'a str,
+    content: Option<&'a str>,
+    #[serde(flatten)]
+    more: BTreeMap<&'a str, &'a Json>,
 }
 
-/// The template that an entry of `tokenizer_config.json` means: a text, or the one named `default` of several.
-fn chosen(entry: &serde_json::Value) -> Result<String, String> {
-    #[derive(Deserialize)]
-    struct Named {
-        name: String,
-        template: String,
+/// The thoughts of a message, whichever key its dataset has for them.
+pub(super) fn thoughts(message: &Message) -> Option<&Json> {
+    ["reasoning_content", "thinking", "reasoning"].iter().find_map(|key| message.more.get(*key))
+}
+
+/// The texts of a model's templates.
+struct Sources {
+    usual: String,
+    tool_use: Option<String>,
+}
+
+impl Sources {
+    /// Those in an entry of `tokenizer_config.json`: a text, or a list of named ones.
+    fn of_entry(entry: &serde_json::Value) -> Result<Sources, String> {
+        #[derive(Deserialize)]
+        struct Named {
+            name: String,
+            template: String,
+        }
+        if let Some(text) = entry.as_str() {
+            return Ok(Sources { usual: text.to_owned(), tool_use: None });
+        }
+        let all: Vec<Named> = Deserialize::deserialize(entry)
+            .map_err(|_| "chat_template is neither a text nor a list of named texts".to_owned())?;
+        let mut all: BTreeMap<String, String> =
+            all.into_iter().map(|Named { name, template }| (name, template)).collect();
+        let Some(usual) = all.remove("default") else {
+            let names: Vec<String> = all.into_keys().collect();
+            return Err(format!(
+                "has no chat template named \"default\", only {}; rename one of them",
+                names.join(", ")
+            ));
+        };
+        Ok(Sources { usual, tool_use: all.remove(TOOL_USE) })
     }
-    if let Some(text) = entry.as_str() {
-        return Ok(text.to_owned());
-    }
-    let all: Vec<Named> = Deserialize::deserialize(entry)
-        .map_err(|_| "chat_template is neither a text nor a list of named texts".to_owned())?;
-    let mut all: BTreeMap<String, String> =
-        all.into_iter().map(|Named { name, template }| (name, template)).collect();
-    all.remove("default").ok_or_else(|| {
-        let names: Vec<String> = all.into_keys().collect();
-        format!(
-            "has no chat template named \"default\", only {}; rename one of them",
-            names.join(", ")
-        )
-    })
 }
 
 /// Replaces the marks around what the assistant wrote. Only transformers knows them, and they change no text.
@@ -232,6 +315,18 @@ fn to_json(value: &Value, options: Kwargs) -> Result<String, Error> {
 struct Spaced;
 
 impl Formatter for Spaced {
+    /// Python has an exponent where Rust has one, but with a sign and two digits.
+    fn write_f64<W: ?Sized + std::io::Write>(
+        &mut self,
+        writer: &mut W,
+        value: f64,
+    ) -> std::io::Result<()> {
+        let text = format!("{value:?}");
+        match text.split_once('e').map(|(digits, exponent)| (digits, exponent.parse::<i32>())) {
+            Some((digits, Ok(exponent))) => write!(writer, "{digits}e{exponent:+03}"),
+            _ => writer.write_all(text.as_bytes()),
+        }
+    }
     fn begin_array_value<W: ?Sized + std::io::Write>(
         &mut self,
         writer: &mut W,

@@ -8,12 +8,13 @@
 use rayon::prelude::*;
 
 use super::answer_span::Rendered;
-use super::chat_template::ChatTemplate;
+use super::chat_template::{CALLS, ChatTemplate, thoughts};
 use super::data::Tokens;
 use super::folder::Folder;
 use super::load::LanguageError;
 use super::tokenizer::Tokenizer;
 use rumormill_data::conversation::{Example, Message};
+use rumormill_data::json::Json;
 
 /// How a model reads conversations.
 pub struct Conversations {
@@ -32,9 +33,6 @@ pub(super) struct Passage {
     /// Whether the model wrote it.
     pub(super) is_answer: bool,
 }
-
-/// The key of a message's calls of tools.
-const CALLS: &str = "tool_calls";
 
 /// Number of rows that are tokenized together.
 const ROWS: usize = 1 << 12;
@@ -117,6 +115,20 @@ impl Conversations {
         refusal.map_or(Ok(()), Err)
     }
 
+    /// The number of rows whose last answer has thoughts that the template leaves out.
+    pub fn hidden_thoughts(&self, rows: &[String]) -> usize {
+        let are_hidden = |row: &String| {
+            let example = Example::from_row(row).ok()?;
+            let answer = example.messages.iter().rfind(|message| message.is_answer())?;
+            let in_text =
+                || Some(answer.content.split_once("<think>")?.1.split_once("</think>")?.0);
+            let thoughts = thoughts(answer).and_then(Json::as_str).or_else(in_text)?;
+            let learned = self.pieces(&example).ok()?.pop()?.text;
+            Some(!learned.contains(thoughts.trim()))
+        };
+        rows.par_iter().filter(|row| are_hidden(row) == Some(true)).count()
+    }
+
     /// A call is shown if the rendering differs without it.
     fn shows_calls(&self, example: &Example) -> Result<(), String> {
         let tools = tools(example);
@@ -125,8 +137,9 @@ impl Conversations {
             None => Ok(String::new()),
         };
         for (number, message) in example.messages.iter().enumerate() {
-            let calls = message.more.get(CALLS).and_then(serde_json::Value::as_array);
-            if !message.is_answer() || calls.is_none_or(Vec::is_empty) {
+            let has_calls =
+                matches!(message.more.get(CALLS), Some(Json::Array(calls)) if !calls.is_empty());
+            if !message.is_answer() || !has_calls {
                 continue;
             }
             let whole = render(&example.messages)?;
@@ -243,7 +256,7 @@ pub fn plain_template(folder: &Folder) -> Result<Option<String>, LanguageError> 
 }
 
 /// The tools of a row, which some datasets hold as text.
-fn tools(example: &Example) -> Option<serde_json::Value> {
+fn tools(example: &Example) -> Option<Json> {
     let tools = example.columns.get("tools").filter(|tools| !tools.is_null())?;
     Some(tools.as_str().and_then(|text| serde_json::from_str(text).ok()).unwrap_or(tools.clone()))
 }

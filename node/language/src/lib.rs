@@ -86,7 +86,7 @@ pub use rumormill_model::objective::language as spec;
 
 pub use self::{
     adapter::adapter_files,
-    chat_template::{ChatTemplate, Message},
+    chat_template::{ChatTemplate, Message, TOOL_TEMPLATE_FILE},
     classifier::Trained,
     config::Config,
     config::SUPPORTED,

@@ -227,6 +227,10 @@ impl Core {
             conversations.as_ref().and_then(|conversations| conversations.template.as_ref())
         {
             hasher.update(template.source().as_bytes());
+            // The hashes of releases up to 0.8.0 lack it.
+            if dataset.head.is_mended {
+                hasher.update(template.tool_use_source().as_bytes());
+            }
         }
         let depth = trained.iter().map(|name| model::layer_of(&config, name)).min().unwrap_or(0);
         if origin == HeadOrigin::Folder {

@@ -62,7 +62,8 @@ impl Answer<'_> {
             [one] if one.role == "user" => json!(one.content),
             messages => json!(messages),
         };
-        let mut object: BTreeMap<String, Value> = self.row.columns.clone();
+        let columns = self.row.columns.iter().map(|(name, value)| (name.clone(), json!(value)));
+        let mut object: BTreeMap<String, Value> = columns.collect();
         if let Some(answer) = self.row.answer() {
             object.entry("answer".into()).or_insert_with(|| json!(answer));
         }

@@ -194,7 +194,7 @@ fn passages() -> Dataset {
 /// A dataset of conversations, which are also the held-out ones.
 fn talks(json: &str, needs_answers: bool) -> Dataset {
     let file = DataFile::new(json.as_bytes().to_vec(), Some(FileFormat::Jsonl));
-    let raw = text::conversations(&file, needs_answers).unwrap();
+    let raw = text::conversations(&file, &Columns::default(), needs_answers).unwrap();
     Dataset::assemble("talks", raw.clone(), Some(raw)).unwrap()
 }
 

@@ -255,6 +255,25 @@ def test_numbers_that_have_a_type_are_not_guessed_again():
     assert Look("table.csv").columns["typed"] == "numbers from 1765 to 2125"
 
 
+@pytest.mark.parametrize("unit", ["s", "ms", "us", "ns"])
+def test_durations_and_times_of_day_are_days_in_each_unit(unit):
+    took = pa.array([datetime.timedelta(hours=6), datetime.timedelta(days=2)], pa.duration(unit))
+    at = pa.array([datetime.time(6), datetime.time(12)], (pa.time32 if unit in ["s", "ms"] else pa.time64)(unit))
+    pq.write_table(pa.table({"took": took, "at": at, "kind": ["a", "b"]}), "table.parquet")
+    columns = Look("table.parquet").columns
+    assert (columns["took"], columns["at"]) == ("numbers from 0.25 to 2", "numbers from 0.25 to 0.5")
+
+
+@pytest.mark.parametrize("old, new", [("workbook.xml", "book.xml"), ("/", "\\")])
+def test_a_workbook_is_known_whatever_its_parts_are_called(old, new):
+    frame().to_excel("usual.xlsx", index=False)
+    with zipfile.ZipFile("usual.xlsx") as usual, zipfile.ZipFile("other.xlsx", "w") as other:
+        for name in usual.namelist():
+            part = usual.read(name)
+            other.writestr(name.replace(old, new), part if old == "/" else part.replace(old.encode(), new.encode()))
+    assert Look("other.xlsx").is_the_table()
+
+
 def test_the_labels_stay_last_beside_an_index_and_partitions():
     table = frame()
     table.insert(0, "site", ["New York", "Bonn"] * 20)

@@ -77,8 +77,11 @@ pub fn statement(run: &Prepared, limits: Limits) -> String {
     };
     let rested_s = limits.written_per_day.map_or(0.0, |limit| written / limit * DAY_S);
     let pace_s = work_s.max(rested_s).max(limits.sent_per_s.map_or(0.0, |limit| sent / limit));
-    let whole_s = (manifest.expected_rounds() as f64 * pace_s)
-        .min(manifest.time_limit_s().unwrap_or(f64::INFINITY));
+    let rows_s = head.as_ref().map_or(0.0, |head| head.rows_s);
+    let for_rounds_s = manifest.time_limit_s().map_or(f64::INFINITY, |limit_s| limit_s - rows_s);
+    // Even a run that ends before all its rows have passed the model makes a height.
+    let height_s = f64::from(manifest.rounds_per_height) * pace_s;
+    let whole_s = (manifest.expected_rounds() as f64 * pace_s).min(for_rounds_s.max(height_s));
     let rounds = whole_s.min(MONTH_S) / pace_s;
     let cpu_s = match &head {
         Some(head) => {

@@ -142,6 +142,7 @@ impl Daemon {
             let quality = Quality {
                 train_loss,
                 test: report.test.clone(),
+                sample: report.sample,
                 took: Duration::ZERO,
                 parameters: history.parameters.clone(),
             };
@@ -180,6 +181,7 @@ impl Daemon {
             failure: baseline.and_then(|baseline| baseline.failure(&report.test)).or(ruin),
             accuracy: report.test.accuracy,
             loss: report.test.loss,
+            sample: report.sample,
             state_hash: Some(hex::encode(report.state_hash)),
             out_of_range: report.out_of_range,
             certified: Some(ending == Ending::Certified),

@@ -93,6 +93,11 @@ pub(super) fn export(
                 }
             }
         }
+        let tool_use = Path::new(rumormill_language::TOOL_TEMPLATE_FILE);
+        if path.join(tool_use).is_file() {
+            std::fs::create_dir_all(out.join(tool_use.with_file_name("")))?;
+            write_atomically(&out.join(tool_use), std::fs::read(path.join(tool_use))?)?;
+        }
     } else if folder.is_gguf() {
         folder.texts.iter().try_for_each(|(name, text)| write(name, text.as_bytes()))?;
     } else {

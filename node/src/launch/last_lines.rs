@@ -70,7 +70,7 @@ pub(super) fn finish(
             if status.members == 1 { "" } else { "s" },
             line.state_hash.as_deref().unwrap_or_default(),
             rows,
-            measure.quality(line.accuracy, line.loss),
+            measure.estimate(line.accuracy, line.loss, line.sample),
             line.probes,
             if line.length.is_some_and(|length| length.pace.is_some()) {
                 "bytes of records made"

@@ -1,5 +1,6 @@
 //! The model and the length of a run, where the user names none. `experiments/results/tables` has what they reach.
 
+use std::num::NonZeroUsize;
 use std::sync::{Arc, Once};
 
 use anyhow::{Result, bail};
@@ -47,6 +48,10 @@ pub(super) fn model(
                 && folder_bytes(&asked.inputs).is_some_and(|bytes| bytes > ADAPTED_BYTES)
             {
                 spec.lora = ADAPTER_RANK;
+            }
+            if let Some(head) = &mut spec.linear_probe {
+                let rows = schema.map_or(dataset.train.rows(), |schema| schema.rows as usize);
+                head.rows = NonZeroUsize::new(rows);
             }
             let lacks_words = spec.labels.is_empty()
                 && dataset.class_names.iter().any(|class| class.parse::<f64>().is_ok());
@@ -289,8 +294,8 @@ impl Length {
             ModelSpec::Language(language) if asked.is_spsa() && language.task.predicts() => {
                 (rows / 5).min(VALIDATION_ROWS_MIN.max(batch as usize))
             }
-            // Their hidden states are computed once.
-            _ if spec.is_linear_probe() => (rows / 10).min(256),
+            // Its penalty keeps it from overfitting, so it can learn from all rows.
+            _ if spec.is_linear_probe() => 0,
             // They cost a forward pass per height.
             _ if spec.has_input_adapters() => (rows / 5).min(batch as usize),
             ModelSpec::Language(_) | ModelSpec::Program { .. } => {

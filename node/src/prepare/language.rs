@@ -101,6 +101,13 @@ pub(super) fn fit_tokens(spec: &mut ModelSpec, inputs: &Inputs, dataset: &Datase
     let positions = folder.config.positions;
     let conversations = Conversations::load(&folder, positions)?;
     conversations.check_calls(rows)?;
+    if let hidden @ 1.. = conversations.hidden_thoughts(rows) {
+        say!(
+            "warning: the model's chat template leaves out the thoughts in {hidden} of {} conversations, so only their \
+             answers are learned",
+            rows.len()
+        );
+    }
     if spec.tokens.is_some() || positions <= CHAT_TOKENS as usize {
         return Ok(());
     }

@@ -25,10 +25,6 @@ pub(super) const LINEAR_PROBE_STEP: f64 = 0.15;
 /// The audits per 1000 records of a run whose founders deal the rows. Each passes another member's rows through the model.
 const PARTS_AUDITS: u16 = 20;
 
-/// Such founders draw each row this often together, in at least this number of rounds.
-const PARTS_EPOCHS: u64 = 3;
-const PARTS_ROUNDS_MIN: u64 = 160;
-
 impl RunDescription {
     /// Gives a new run the settings of SPSA.
     ///
@@ -72,26 +68,11 @@ impl RunDescription {
         let has_parts = row_parts::parts(usize::MAX, run.task.population) > 1;
         let row_parts = has_parts && run.spec.is_linear_probe() && self.shards == Shards::Public;
         run.manifest.spsa = Some(Spsa { width, row_parts, ..settings });
-        if run.row_parts() > 1 {
-            self.fit_to_parts(run, settings.rows);
+        if run.row_parts() > 1 && self.audits.is_none() {
+            let audits = &mut run.manifest.subspace.audit_permille;
+            *audits = PARTS_AUDITS.min(*audits);
         }
         Ok(())
-    }
-
-    /// Spares founders that deal the rows most forward passes beyond their parts. A record has this number of `rows`.
-    fn fit_to_parts(&self, run: &mut Prepared, rows: u32) {
-        let drawn = u64::from(rows) * run.row_parts() as u64;
-        let manifest = &mut run.manifest;
-        if self.audits.is_none() {
-            manifest.subspace.audit_permille = manifest.subspace.audit_permille.min(PARTS_AUDITS);
-        }
-        let is_classifier = matches!(&run.spec, ModelSpec::Language(it) if !it.task.predicts());
-        if is_classifier && self.seconds.is_none() && self.rounds.is_none() {
-            // Its weight decay keeps the head from overfitting, so it needs no validation rows.
-            let epochs = PARTS_EPOCHS * run.task.population as u64 / drawn;
-            manifest.rounds = manifest.rounds.min(epochs.max(PARTS_ROUNDS_MIN));
-            manifest.validation_rows = 0;
-        }
     }
 
     /// Gives a run the plan for a loss of this `cost`, if that is costly. This number of `nodes` take

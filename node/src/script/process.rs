@@ -190,12 +190,7 @@ impl Process {
         })?;
         let listener = Mutex::new(Some(listener));
         let role = if log.is_none() { Role::Foreground } else { Role::Background };
-        // This program does without huge pages, and a child would inherit that.
-        #[cfg(feature = "language")]
-        rumormill_language::memory::huge_pages(true);
         let spawned = Family::spawn(command.env("RUMORMILL_SOCKET", &path), role);
-        #[cfg(feature = "language")]
-        rumormill_language::memory::huge_pages(false);
         let (mut child, family) = spawned.with_context(|| start_failure(&command))?;
         let (copying, copied) = std::sync::mpsc::channel::<()>();
         match child.stderr.take() {

@@ -133,6 +133,9 @@ impl Family {
         if !shares_signals {
             command.process_group(0);
         }
+        #[cfg(feature = "language")]
+        let child = rumormill_language::memory::with_huge_pages(|| command.spawn())?;
+        #[cfg(not(feature = "language"))]
         let child = command.spawn()?;
         let pid = Pid::from_child(&child);
         Ok((child, Family { pid, shares_signals }))

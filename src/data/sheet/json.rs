@@ -2,34 +2,37 @@
 
 use std::fmt;
 
-use serde::de::{Deserialize, Deserializer, Error, MapAccess, SeqAccess, Visitor};
+use serde::de::{
+    Deserialize, DeserializeOwned, Deserializer, Error, MapAccess, SeqAccess, Visitor,
+};
 use serde_json::Value as Json;
 
 use super::dialect::check_lines;
 use super::grid::{Grid, Value};
-use super::{COLUMNS_MAX, Object, Sheet};
+use super::{COLUMNS_MAX, Sheet};
+use crate::json::Object;
 
 /// What helps if a file is JSON of another shape.
 const SHAPE: &str =
     "write an object per line, or a list of objects (in pandas: orient=\"records\")";
 
 /// The keys and values of an object, in the file's order.
-pub(crate) struct Entries(pub(crate) Vec<(String, Json)>);
+pub(crate) struct Entries<V = Json>(pub(crate) Vec<(String, V)>);
 
-impl<'de> Deserialize<'de> for Entries {
-    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Entries, D::Error> {
+impl<'de, V: Deserialize<'de>> Deserialize<'de> for Entries<V> {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Entries<V>, D::Error> {
         deserializer.deserialize_map(Entries(Vec::new()))
     }
 }
 
-impl<'de> Visitor<'de> for Entries {
-    type Value = Entries;
+impl<'de, V: Deserialize<'de>> Visitor<'de> for Entries<V> {
+    type Value = Entries<V>;
 
     fn expecting(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         formatter.write_str("an object with a key for each column")
     }
 
-    fn visit_map<A: MapAccess<'de>>(mut self, mut map: A) -> Result<Entries, A::Error> {
+    fn visit_map<A: MapAccess<'de>>(mut self, mut map: A) -> Result<Entries<V>, A::Error> {
         while let Some(entry) = map.next_entry()? {
             if self.0.len() == COLUMNS_MAX {
                 return Err(A::Error::custom(format!("a row has more than {COLUMNS_MAX} columns")));
@@ -43,7 +46,7 @@ impl<'de> Visitor<'de> for Entries {
 /// The table of a file.
 pub(crate) fn read(bytes: &[u8]) -> Result<Sheet<'static>, String> {
     let (mut grid, mut is_nested) = (Grid::default(), false);
-    let note = rows(bytes, &mut |Entries(entries), line| {
+    let note = rows::<Json>(bytes, &mut |Entries(entries), line| {
         let nested = entries.iter().filter(|(_, value)| value.is_object() || value.is_array());
         is_nested = grid.len() == 0 && 2 * nested.count() >= entries.len().max(1);
         // Of two equal keys, the last one counts.
@@ -84,9 +87,9 @@ pub(crate) fn objects(
 }
 
 /// Takes a row with its line. Returns whether the next one is wanted.
-type Take<'a> = &'a mut dyn FnMut(Entries, usize) -> Result<bool, String>;
+type Take<'a, V> = &'a mut dyn FnMut(Entries<V>, usize) -> Result<bool, String>;
 
-fn rows(bytes: &[u8], take: Take<'_>) -> Result<Option<String>, String> {
+fn rows<V: DeserializeOwned>(bytes: &[u8], take: Take<'_, V>) -> Result<Option<String>, String> {
     let (text, note) = crate::encoding::text(bytes)?;
     if text.trim_start().starts_with('[') {
         let (text, mut ended) = (without_nan(&text), None);
@@ -118,13 +121,13 @@ fn located(error: &serde_json::Error, line: usize) -> String {
 }
 
 /// Reads the items of a list one by one, so that memory need not hold them all.
-struct List<'a> {
-    take: Take<'a>,
+struct List<'a, V> {
+    take: Take<'a, V>,
     /// Why `take` has ended the reading, if it has.
     ended: &'a mut Option<Result<(), String>>,
 }
 
-impl<'de> Visitor<'de> for List<'_> {
+impl<'de, V: Deserialize<'de>> Visitor<'de> for List<'_, V> {
     type Value = ();
 
     fn expecting(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {

@@ -11,6 +11,8 @@ pub(super) mod parquet;
 #[cfg(test)]
 mod tests;
 #[cfg(feature = "tables")]
+mod time_units;
+#[cfg(feature = "tables")]
 pub(super) mod workbook;
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
@@ -27,9 +29,6 @@ pub(super) const SAMPLE: usize = 4096;
 
 /// Maximum number of columns.
 const COLUMNS_MAX: usize = 1 << 20;
-
-/// A row as JSON has it.
-pub(super) type Object = serde_json::Map<String, serde_json::Value>;
 
 /// The rows of a file.
 pub(super) struct Sheet<'a> {

@@ -4,17 +4,18 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
 use bytes::Bytes;
-use parquet::basic::{ConvertedType, LogicalType, TimeUnit};
+use parquet::basic::ConvertedType;
 use parquet::errors::ParquetError;
 use parquet::file::metadata::FileMetaData;
 use parquet::file::reader::{FileReader, SerializedFileReader};
 use parquet::record::Field;
 use parquet::schema::types::{Type, TypePtr};
-use serde_json::Value as Json;
 
 use super::grid::{Grid, Value, check_size};
-use super::{Object, Sheet, guarded, json};
+use super::time_units::Unit;
+use super::{Sheet, guarded, json};
 use crate::folder::unescaped;
+use crate::json::{Json, Object};
 use crate::{excerpt, listed};
 
 const DAY_US: i64 = 86_400_000_000;
@@ -38,17 +39,19 @@ pub(crate) enum Intervals {
 }
 
 /// The table of these files, with `notes` about their folder, which may state the `order` of the
-/// columns. The user may have said which column `has_labels`.
+/// columns. The user may have said which column `has_labels`. If the reading `is_literal`, durations
+/// stay the integers that the file has.
 pub(crate) fn read(
     parts: &Parts<'_>,
     order: &[String],
     notes: &[String],
     has_labels: bool,
     intervals: Intervals,
+    is_literal: bool,
 ) -> Result<Sheet<'static>, String> {
     let mut grid = Grid::default();
     let mut has_index = false;
-    let unread = rows(parts, order, intervals, &mut |mut cells, line| {
+    let unread = rows(parts, order, intervals, is_literal, &mut |mut cells, line| {
         has_index |= cells.extract_if(.., |(name, _)| name.starts_with(INDEX)).count() > 0;
         let columns = grid.columns(cells.iter().map(|(name, _)| name.as_str()));
         for (column, (_, field)) in columns.into_iter().zip(&cells) {
@@ -88,7 +91,7 @@ pub(crate) fn objects(
     parts: &Parts<'_>,
     take: &mut dyn FnMut(Object, usize) -> Result<bool, String>,
 ) -> Result<(), String> {
-    rows(parts, &[], Intervals::LeftOut, &mut |cells, line| {
+    rows(parts, &[], Intervals::LeftOut, true, &mut |cells, line| {
         take(cells.into_iter().map(|(name, field)| (name, as_json(&field))).collect(), line)
     })
     .map(drop)
@@ -101,6 +104,7 @@ fn rows(
     parts: &Parts<'_>,
     order: &[String],
     intervals: Intervals,
+    is_literal: bool,
     take: &mut dyn FnMut(Cells, usize) -> Result<bool, String>,
 ) -> Result<BTreeSet<String>, String> {
     let mut line = 0;
@@ -140,19 +144,18 @@ fn rows(
             let mut partition = partition(path);
             partition.retain(|(name, _)| fields.iter().all(|field| field.name() != name));
             let ranks = ranks(about, order, fields, &partition);
-            // The library takes times in nanoseconds, as pandas writes them, for plain numbers.
-            let are_nanoseconds = Vec::from_iter(fields.iter().map(|field| {
-                matches!(field.get_basic_info().logical_type_ref(), Some(LogicalType::Timestamp(time)) if time.unit == TimeUnit::NANOS)
-            }));
+            let mut units = Unit::of_each(about, fields.iter().map(|field| &**field));
+            for unit in &mut units {
+                unit.take_if(|unit| is_literal && *unit != Unit::Timestamp);
+            }
             for row in reader.get_row_iter(read).map_err(damaged)? {
                 let mut cells = row.map_err(damaged)?.into_columns();
                 for &place in &empty {
                     cells.insert(place, (fields[place].name().to_owned(), Field::Null));
                 }
-                for ((_, field), _) in cells.iter_mut().zip(&are_nanoseconds).filter(|(_, is)| **is)
-                {
-                    if let Field::Long(nanoseconds) = *field {
-                        *field = Field::TimestampMicros(nanoseconds / 1000);
+                for ((_, field), unit) in cells.iter_mut().zip(&units) {
+                    if let (&mut Field::Long(count), Some(unit)) = (&mut *field, unit) {
+                        *field = unit.field(count);
                     }
                 }
                 cells.extend(partition.iter().cloned());
@@ -196,10 +199,11 @@ fn ranks(
     partition: &Cells,
 ) -> Vec<usize> {
     let noted = about.key_value_metadata().into_iter().flatten().find(|pair| pair.key == "pandas");
-    let noted: Json = noted.and_then(|pair| pair.value.as_ref()?.parse().ok()).unwrap_or_default();
+    let noted: serde_json::Value =
+        noted.and_then(|pair| pair.value.as_ref()?.parse().ok()).unwrap_or_default();
     let list = |key| noted[key].as_array().into_iter().flatten();
     let columns = list("columns").filter_map(|column| column["field_name"].as_str()).zip(1..);
-    let index = list("index_columns").filter_map(Json::as_str).map(|name| (name, 0));
+    let index = list("index_columns").filter_map(serde_json::Value::as_str).map(|name| (name, 0));
     let mut known: BTreeMap<&str, usize> = columns.collect();
     known.extend(order.iter().map(String::as_str).zip(1..).filter(|_| !partition.is_empty()));
     known.extend(index);
@@ -224,20 +228,21 @@ fn push(grid: &mut Grid, column: usize, field: &Field) -> Result<(), String> {
             push(Value::Number(&(1000.0 * f64::from(*time) / DAY_US as f64)))
         }
         Field::TimeMicros(time) => push(Value::Number(&(*time as f64 / DAY_US as f64))),
-        other => json::push(grid, column, &as_json(other)),
+        other => json::push(grid, column, &serde_json::json!(as_json(other))),
     }
 }
 
 fn as_json(field: &Field) -> Json {
     match field {
         Field::Null => Json::Null,
-        Field::Bool(truth) => (*truth).into(),
-        Field::Str(text) => text.as_str().into(),
-        Field::Bytes(bytes) => String::from_utf8_lossy(bytes.data()).into(),
+        Field::Bool(truth) => Json::Bool(*truth),
+        Field::Str(text) => Json::String(text.clone()),
+        Field::Bytes(bytes) => Json::String(String::from_utf8_lossy(bytes.data()).into()),
         Field::Group(row) => {
-            row.get_column_iter().map(|(name, field)| (name.clone(), as_json(field))).collect()
+            let entries = row.get_column_iter().map(|(name, field)| (name.clone(), as_json(field)));
+            Json::Object(entries.collect())
         }
-        Field::ListInternal(list) => list.elements().iter().map(as_json).collect(),
+        Field::ListInternal(list) => Json::Array(list.elements().iter().map(as_json).collect()),
         other => {
             let text = other.to_string();
             text.parse().map_or(Json::String(text), Json::Number)

@@ -10,7 +10,7 @@ const TABLE: &str = "write a table with the columns name, type (int, float or ch
 /// A JSON object with an object for each parameter, as weather-factory has it, as a list of rows.
 /// `None` if the text is anything else.
 pub(super) fn rows_of_object(text: &str) -> Option<String> {
-    let Entries(entries) = serde_json::from_str(text).ok()?;
+    let Entries::<Json>(entries) = serde_json::from_str(text).ok()?;
     let row = |(name, cells): (String, Json)| {
         let mut cells = cells.as_object()?.clone();
         cells.insert("name".into(), name.into());

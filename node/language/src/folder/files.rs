@@ -423,7 +423,12 @@ pub(super) fn safetensors(path: &Path, look: Look<'_>) -> Result<Folder, FolderE
 
 /// The files of a folder that say how the model reads conversations.
 fn template_files(path: &Path, look: Look<'_>) -> Result<BTreeMap<PathBuf, Vec<u8>>, FolderError> {
-    let names = ["chat_template.jinja", "tokenizer_config.json", "special_tokens_map.json"];
+    let names = [
+        "chat_template.jinja",
+        crate::TOOL_TEMPLATE_FILE,
+        "tokenizer_config.json",
+        "special_tokens_map.json",
+    ];
     let mut files = BTreeMap::new();
     for path in names.map(|name| path.join(name)) {
         if let Some(bytes) = file(&path, look)? {

@@ -97,7 +97,13 @@ pub(crate) fn tokenizer_config_json(gguf: &Gguf) -> String {
         }
     }
     if let Some(template) = gguf.text("tokenizer.chat_template") {
-        config["chat_template"] = json!(template);
+        config["chat_template"] = match gguf.text("tokenizer.chat_template.tool_use") {
+            Some(tool_use) => json!([
+                { "name": "default", "template": template },
+                { "name": "tool_use", "template": tool_use },
+            ]),
+            None => json!(template),
+        };
     }
     format!("{config:#}\n")
 }

@@ -87,7 +87,7 @@ impl Frozen {
             tokens => Prediction::all(result, width, tokens).map(|it| it.hidden).collect(),
         });
         let standardization = Standardization::of(&Vec::from_iter(states))?;
-        Some(LinearHead { standardization, tokens: self.tokens.clone() })
+        Some(LinearHead { standardization, tokens: self.tokens.clone(), rows: None })
     }
 
     /// About the bytes of the training rows' results.

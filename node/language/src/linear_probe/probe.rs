@@ -64,13 +64,14 @@ impl LinearProbe {
         let earlier = is_continued.then(|| model.head_at(&state));
         let given = spec.linear_probe.clone().filter(LinearHead::is_measured);
         let tokens = given.as_ref().map_or_else(|| model.frequent_tokens(), |it| it.tokens.clone());
+        let rows = spec.linear_probe.as_ref().and_then(|head| head.rows);
         let frozen = Frozen::new(model, state, tokens);
         let measured = given
-            .or_else(|| frozen.measured_head())
+            .or_else(|| Some(LinearHead { rows, ..frozen.measured_head()? }))
             .ok_or_else(|| LanguageError::NotFinite(folder.path.clone()))?;
         let goal: Arc<dyn Goal> = match spec.task.predicts() {
             true => Arc::new(NextTokens::new(folder.config.hidden, &measured)),
-            false => Arc::new(Classes::new(dataset)),
+            false => Arc::new(Classes::new(dataset, &measured)),
         };
         let head = StandardizedHead::new(folder, spec, dataset, measured)?;
         let (features, classes) = (folder.config.hidden, head.classes());

@@ -45,7 +45,7 @@ impl StandardizedHead {
         dataset: &Dataset,
         measured: LinearHead,
     ) -> Result<StandardizedHead, LanguageError> {
-        let LinearHead { standardization, tokens } = &measured;
+        let LinearHead { standardization, tokens, .. } = &measured;
         let are_known = tokens.iter().all(|token| (*token as usize) < folder.config.vocabulary);
         let fits_task = are_known && tokens.is_empty() != spec.task.predicts();
         if standardization.features().len() != folder.config.hidden || !fits_task {

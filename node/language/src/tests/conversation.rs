@@ -113,6 +113,8 @@ fn thoughts_reach_the_template_under_each_usual_key() {
             r#"{{"role": "user", "content": "?"}}, {{"role": "assistant", "content": "", "{key}": "Hm"}}"#
         ));
         assert_eq!(answers(&template, &talk), ["Hm|Hm<|im_end|>"], "{key}");
+        let hidden = |template| reading(template).hidden_thoughts(&[talk.to_row()]);
+        assert_eq!([hidden(&template), hidden(CHATML)], [0, 1], "{key}");
     }
 }
 

@@ -1,5 +1,7 @@
 //! Published models.
 
+use rumormill_data::conversation::Example;
+
 use super::*;
 
 /// The published small model of llama2.c. The expected losses are those of its README.
@@ -68,4 +70,49 @@ fn minilm_agrees_with_pytorch() {
         close(&hidden[..16], &numbers("first"), "first token");
         close(&hidden[hidden.len() - 384..][..16], &numbers("last"), "last token");
     }
+}
+
+/// `RUMORMILL_TEMPLATES` must name the folder `chat_templates` of the Python package `trl`.
+#[test]
+#[ignore = "tools: needs transformers, and the published chat templates"]
+fn published_templates_give_the_tokens_of_transformers_and_only_answers_count() {
+    #[derive(serde::Deserialize)]
+    struct Expected {
+        ids: Vec<u32>,
+        weights: Vec<f32>,
+    }
+    let out = tempfile::tempdir().unwrap();
+    let script = concat!(env!("CARGO_MANIFEST_DIR"), "/src/tests/published_templates.py");
+    let templates = std::env::var_os("RUMORMILL_TEMPLATES").expect("the folder of the templates");
+    let mut python = std::process::Command::new("python");
+    assert!(python.arg(script).arg(templates).arg(out.path()).status().unwrap().success());
+    let folders: Vec<PathBuf> =
+        out.path().read_dir().unwrap().map(|it| it.unwrap().path()).collect();
+    assert_eq!(folders.len(), 13);
+    let mut wrong = Vec::new();
+    for folder in folders {
+        let text = |name| std::fs::read_to_string(folder.join(name)).unwrap();
+        let look = |path: &Path| std::fs::read(path).map(Found::bytes);
+        let conversations = Conversations {
+            template: ChatTemplate::from_folder(&folder, &look).unwrap(),
+            tokenizer: Tokenizer::from_json(text("tokenizer.json").as_bytes(), 1000).unwrap(),
+            end: None,
+            tokens: 10_000,
+        };
+        let rumormill_data::Features::Text(rows) = talks(&text("rows.jsonl"), true).test.features
+        else {
+            panic!("conversations are texts");
+        };
+        conversations.check_calls(&rows).unwrap();
+        let found = conversations.encode(&rows).unwrap();
+        let expected: Vec<Expected> = serde_json::from_str(&text("expected.json")).unwrap();
+        assert_eq!(rows.len(), expected.len());
+        for (row, Expected { ids, weights }) in expected.iter().enumerate() {
+            if *found.sequences[row] != **ids || *found.weights[row] != **weights {
+                let pieces = conversations.pieces(&Example::from_row(&rows[row]).unwrap());
+                wrong.push(format!("{}, row {row}: {pieces:?}", folder.display()));
+            }
+        }
+    }
+    assert!(wrong.is_empty(), "{}", wrong.join("\n"));
 }

@@ -125,7 +125,7 @@ fn last_status(directory: &Path, wait: Option<&WaitLine>, json: bool) -> Result<
         } else {
             "stopped"
         },
-        Measure::new(&file.run.model).quality(last.accuracy, last.loss),
+        Measure::new(&file.run.model).estimate(last.accuracy, last.loss, last.sample),
         directory.display(),
         wait.map(|wait| format!("; its command is {wait}")).unwrap_or_default()
     );

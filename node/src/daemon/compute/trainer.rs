@@ -27,6 +27,7 @@ use crate::black_box::first_parameters;
 use crate::daemon::compute::evaluation::FinalEvaluation;
 use crate::daemon::compute::queue::{Inbox, Queue, queue};
 use crate::daemon::compute::script::{Link, TimedLearner};
+use crate::daemon::report::sample::Sample;
 use crate::prepare::loss::is_run_of_a_loss;
 use crate::prepare::prepared::EVALUATION_SHARE;
 use crate::prepare::task::{LearnerKind, TrainingTask};
@@ -62,6 +63,8 @@ pub struct ModelReport {
     pub state_hash: [u8; 32],
     /// Quality on the held-out rows.
     pub test: Evaluation,
+    /// Those that were evaluated, unless these are all.
+    pub sample: Option<Sample>,
     /// Whether a parameter is near the end of its integer range.
     pub out_of_range: bool,
 }
@@ -73,6 +76,8 @@ pub struct Quality {
     pub train_loss: f64,
     /// Quality on the held-out rows.
     pub test: Evaluation,
+    /// Those that were evaluated, unless these are all.
+    pub sample: Option<Sample>,
     /// How long the measurement took, without waiting for other nodes of the process.
     pub took: Duration,
     /// The names and the values of a black box's first parameters.
@@ -516,13 +521,15 @@ impl TrainerThread {
                 let took = if fills_cache { Duration::ZERO } else { took };
                 let shown = |settings| first_parameters(learner.state(), settings, SHOWN_MAX);
                 let parameters = self.black_box.as_ref().map(shown).unwrap_or_default();
-                Quality { train_loss, test, took, parameters }
+                let sample = Sample::new(&test, learner.objective());
+                Quality { train_loss, test, sample, took, parameters }
             }
             AnyLearner::Script(script) => {
                 let test = script.learner.evaluation();
                 Quality {
                     train_loss: test.loss,
                     test,
+                    sample: None,
                     took: Duration::ZERO,
                     parameters: Vec::new(),
                 }
@@ -533,11 +540,15 @@ impl TrainerThread {
     fn report(&mut self) -> ModelReport {
         let state = self.replica().state();
         let (state_hash, out_of_range) = (state.hash(), state.is_out_of_range());
-        let test = match &mut self.learner {
-            AnyLearner::Computing(learner, judge) => judge.judge(learner, state_hash),
-            AnyLearner::Script(script) => script.learner.evaluation(),
+        let (test, sample) = match &mut self.learner {
+            AnyLearner::Computing(learner, judge) => {
+                let test = judge.judge(learner, state_hash);
+                let sample = Sample::new(&test, learner.objective());
+                (test, sample)
+            }
+            AnyLearner::Script(script) => (script.learner.evaluation(), None),
         };
-        ModelReport { state_hash, test, out_of_range }
+        ModelReport { state_hash, test, sample, out_of_range }
     }
 }
 

@@ -219,17 +219,20 @@ impl History {
         if quality.test.accuracy.is_nan() {
             return;
         }
-        let is_black_box = protocol.manifest().is_black_box();
+        let is_chance = Measure::new(&protocol.manifest().model) == Measure::Accuracy
+            && quality.sample.is_some_and(|sample| !sample.shows_accuracy());
+        let has_accuracy = !is_chance && !protocol.manifest().is_black_box();
         // JSON has no infinity.
         let finite = |loss: f64| if loss.is_finite() { loss } else { f64::MAX };
         let point = Point {
             train_loss: finite(quality.train_loss),
             loss: finite(quality.test.loss),
-            accuracy: if is_black_box { f64::NAN } else { quality.test.accuracy },
+            accuracy: if has_accuracy { quality.test.accuracy } else { f64::NAN },
+            sample: quality.sample,
             ..standing
         };
-        self.classes = ClassReport::new(&self.dataset.class_names, &quality.test.confusion)
-            .map(ClassReport::shortened);
+        let classes = ClassReport::new(&self.dataset.class_names, &quality.test.confusion);
+        self.classes = if is_chance { None } else { classes.map(ClassReport::shortened) };
         // The end of a run changes the model without a further round.
         let is_same = |last: &Point| {
             (last.step, last.finished) == (point.step, point.finished)

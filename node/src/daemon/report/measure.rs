@@ -4,6 +4,7 @@ use rumormill::model::objective::{BLACK_BOX, SCRIPT};
 use rumormill::run::failure::Failure;
 
 use crate::daemon::report::point::Point;
+use crate::daemon::report::sample::Sample;
 
 /// What tells how good a model is.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -92,6 +93,20 @@ impl Measure {
         }
     }
 
+    /// How good a model is, in a sentence that names its rows if they are only a `sample` of the held-out ones.
+    pub(crate) fn estimate(self, value: f64, loss: f64, sample: Option<Sample>) -> String {
+        let Some(sample) = sample else { return self.quality(value, loss) };
+        let quality = match self {
+            Measure::Accuracy if sample.shows_accuracy() => {
+                let margin = 100.0 * sample.margin(value);
+                format!("accuracy {:.1} ± {margin:.1} %, loss {loss:.4}", 100.0 * value)
+            }
+            Measure::Accuracy => format!("loss {loss:.4}"),
+            _ => self.quality(value, loss),
+        };
+        format!("{quality} on {} of {} rows", sample.rows, sample.of)
+    }
+
     /// How training has failed, and what helps.
     pub(crate) fn failure(self, failure: Failure) -> String {
         let what = match failure {
@@ -149,6 +164,14 @@ impl Measure {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn an_accuracy_on_some_rows_names_them_and_its_margin_and_needs_a_hundred() {
+        let shown = |rows| Measure::Accuracy.estimate(0.76, 0.5, Some(Sample { rows, of: 300 }));
+        assert_eq!(shown(150), "accuracy 76.0 ± 4.9 %, loss 0.5000 on 150 of 300 rows");
+        assert_eq!(shown(38), "loss 0.5000 on 38 of 300 rows");
+        assert_eq!(Measure::Accuracy.estimate(0.76, 0.5, None), "accuracy 76.00 %, loss 0.5000");
+    }
 
     #[test]
     fn runs_by_reward_show_rewards_and_no_loss() {

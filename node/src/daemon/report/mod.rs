@@ -23,6 +23,7 @@ pub mod metrics;
 pub mod page;
 pub mod point;
 pub mod reports;
+pub mod sample;
 pub(crate) mod speed;
 pub(crate) mod standstill;
 pub mod status;

@@ -2,6 +2,8 @@
 
 use serde::{Deserialize, Serialize};
 
+use crate::daemon::report::sample::Sample;
+
 /// A measurement of the model. The names are those that tools for curves expect. If a run learns from rewards, the accuracy
 /// is the mean reward, and the losses are its negative.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Serialize, Deserialize)]
@@ -16,9 +18,12 @@ pub struct Point {
     /// Mean loss over the held-out rows.
     #[serde(rename = "eval/loss")]
     pub loss: f64,
-    /// Share of the held-out rows that are classified correctly. A black box has NaN, which files leave out.
+    /// Share of the held-out rows that are classified correctly. A black box and a small sample have NaN, which files leave out.
     #[serde(rename = "eval/accuracy", default = "no_accuracy", skip_serializing_if = "is_nan")]
     pub accuracy: f64,
+    /// The held-out rows that were evaluated, unless these are all.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub sample: Option<Sample>,
     /// The calls of a black box by all members.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub calls: Option<u64>,

@@ -10,6 +10,7 @@ use serde::{Deserialize, Serialize};
 use crate::daemon::report::findings::FindingLine;
 use crate::daemon::report::members::Contribution;
 use crate::daemon::report::point::Point;
+use crate::daemon::report::sample::Sample;
 use crate::daemon::report::treatment::Treatment;
 use crate::storage::identity::name_of;
 
@@ -54,6 +55,9 @@ pub struct NodeSummary {
     pub accuracy: f64,
     /// Mean held-out loss.
     pub loss: f64,
+    /// The held-out rows of both, unless these are all.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub sample: Option<Sample>,
     /// With own rows: what `accuracy` is for a model of this member's rows alone, if that takes only seconds.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub accuracy_alone: Option<f64>,

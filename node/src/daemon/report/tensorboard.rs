@@ -6,7 +6,35 @@
 use std::path::{Path, PathBuf};
 use std::time::{SystemTime, UNIX_EPOCH};
 
+use prost::Message;
+
 use crate::daemon::report::point::Point;
+
+#[derive(Message)]
+struct Event {
+    #[prost(double, tag = "1")]
+    wall_time: f64,
+    #[prost(uint64, tag = "2")]
+    step: u64,
+    #[prost(string, tag = "3")]
+    file_version: String,
+    #[prost(message, tag = "5")]
+    summary: Option<Summary>,
+}
+
+#[derive(Message)]
+struct Summary {
+    #[prost(message, repeated, tag = "1")]
+    values: Vec<Scalar>,
+}
+
+#[derive(Message)]
+struct Scalar {
+    #[prost(string, tag = "1")]
+    tag: String,
+    #[prost(float, required, tag = "2")]
+    simple_value: f32,
+}
 
 /// The name of a new event file. TensorBoard knows such files by their names.
 pub(crate) fn new_file(folder: &Path) -> PathBuf {
@@ -20,7 +48,7 @@ fn now_s() -> f64 {
 
 /// The first record of a file.
 pub(crate) fn beginning() -> Vec<u8> {
-    record(&event(now_s(), 0, &field(3, b"brain.Event:2")))
+    record(&Event { wall_time: now_s(), file_version: "brain.Event:2".into(), ..Event::default() })
 }
 
 /// The record of a measurement.
@@ -35,44 +63,20 @@ fn measurement_at(time_s: f64, point: &Point) -> Vec<u8> {
         point.calls.map_or(("eval/accuracy", point.accuracy), |calls| ("calls", calls as f64)),
         ("bytes_sent", point.bytes_sent as f64),
     ];
-    let value = |(tag, value): (&str, f64)| {
-        let number = [&[0x15][..], &(value as f32).to_le_bytes()].concat();
-        field(1, &[field(1, tag.as_bytes()), number].concat())
-    };
-    let summary = field(5, &values.map(value).concat());
-    record(&event(time_s, point.step, &summary))
+    let scalar = |(tag, value): (&str, f64)| Scalar { tag: tag.into(), simple_value: value as f32 };
+    let summary = Some(Summary { values: values.map(scalar).into() });
+    record(&Event { wall_time: time_s, step: point.step, summary, ..Event::default() })
 }
 
-/// An event: the time as a double (field 1), the step as a number (field 2), and one more field.
-fn event(time_s: f64, step: u64, what: &[u8]) -> Vec<u8> {
-    [&[0x09][..], &time_s.to_le_bytes(), &[0x10], &varint(step), what].concat()
-}
-
-/// A field that has a length.
-fn field(number: u8, content: &[u8]) -> Vec<u8> {
-    [&[number << 3 | 2][..], &varint(content.len() as u64), content].concat()
-}
-
-fn varint(mut number: u64) -> Vec<u8> {
-    let mut bytes = Vec::new();
-    while number >= 0x80 {
-        bytes.push(number as u8 | 0x80);
-        number >>= 7;
-    }
-    bytes.push(number as u8);
-    bytes
-}
-
-fn record(content: &[u8]) -> Vec<u8> {
+fn record(event: &Event) -> Vec<u8> {
+    let content = &event.encode_to_vec();
     let length = (content.len() as u64).to_le_bytes();
     [&length[..], &checksum(&length), content, &checksum(content)].concat()
 }
 
 /// CRC-32C with the mask of TensorFlow's record files.
 fn checksum(bytes: &[u8]) -> [u8; 4] {
-    let step = |crc: u32, _| if crc & 1 == 1 { crc >> 1 ^ 0x82f6_3b78 } else { crc >> 1 };
-    let crc = bytes.iter().fold(!0, |crc, &byte| (0..8).fold(crc ^ u32::from(byte), step));
-    (!crc).rotate_right(15).wrapping_add(0xa282_ead8).to_le_bytes()
+    crc32c::crc32c(bytes).rotate_right(15).wrapping_add(0xa282_ead8).to_le_bytes()
 }
 
 #[cfg(test)]

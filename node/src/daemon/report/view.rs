@@ -143,7 +143,7 @@ impl RunView {
     /// stands beside an old one.
     pub(crate) fn quality(&self) -> Option<String> {
         let last = self.points.last()?;
-        let measured = Measure::new(&self.model).quality(last.accuracy, last.loss);
+        let measured = Measure::new(&self.model).estimate(last.accuracy, last.loss, last.sample);
         let stale_s = (self.seconds / 10.0).clamp(STALE_MIN_S, STALE_MAX_S);
         if self.seconds < last.seconds + stale_s || self.round <= last.step {
             return Some(measured);

@@ -499,7 +499,10 @@ impl Summary {
                 Measure::Loss => format!("it was {} before", finite(before)),
                 _ => format!("loss {} before, {} after", finite(before), finite(self.loss.mean)),
             };
-            let quality = self.measure.text(self.accuracy.mean);
+            let quality = match self.per_node.iter().find_map(|node| node.sample) {
+                None => self.measure.text(self.accuracy.mean),
+                sample => self.measure.estimate(self.accuracy.mean, self.loss.mean, sample),
+            };
             let rows = self.measure.rows();
             let rate = if self.is_search {
                 String::new()

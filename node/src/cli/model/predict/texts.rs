@@ -28,7 +28,8 @@ pub(super) fn run(path: &Path, args: &PredictArgs) -> Result<u8> {
     let folder = Folder::read(&located, &look)?;
     let trained = trained(&located, &folder)?;
     if trained.is_none() && args.text_column.is_none() && text::has_conversations(&file) {
-        let raw = text::conversations(&file, false).with_context(|| args.data.clone())?;
+        let raw = text::conversations(&file, &Columns::default(), false)
+            .with_context(|| args.data.clone())?;
         let Values::Texts(rows) = raw.values else { bail!("{} has no texts", args.data) };
         return answer(path, &file, &rows, folder, args);
     }
