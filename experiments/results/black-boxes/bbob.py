@@ -5,10 +5,15 @@ python bbob.py rumormill|cma|lq|optuna bbob|noisy PARAMETERS CALLS INSTANCES [NA
 The pairs are keywords of `rumormill.minimize`, or `hosts` for that number of separate nodes; pycma takes only `nodes`.
 It needs `coco-experiment`, `cma` and `optuna`. The score is the percentage of COCO's 51 targets, from 100 to 1e-8 above
 the least value, that the returned point reaches. Without noise, a rival returns its best call. CALLS can be a list.
+
+With `ms`, a call takes that many milliseconds, and CALLS are seconds. A rival's `nodes` then share its calls without
+any wait, and only its own arithmetic is timed.
 """
 
 import math
+import os
 import sys
+import time
 from concurrent.futures import ProcessPoolExecutor, ThreadPoolExecutor
 from contextlib import chdir, suppress
 from functools import partial
@@ -27,17 +32,22 @@ FUNCTIONS = {"bbob": range(1, 25), "noisy": range(101, 131)}
 class Problem:
     """A function of COCO. No seed repeats its noise."""
 
-    def __init__(self, number: int, parameters: int, instance: int) -> None:
+    def __init__(self, number: int, parameters: int, instance: int, call_s: float = 0) -> None:
         self.key = number, parameters, instance
+        self.call_s = call_s
         self.x0 = np.random.default_rng(self.key).uniform(-4, 4, parameters)
         self.suite: Any = None
         self.function: Any = None
 
     def __reduce__(self) -> tuple[Any, ...]:
         """COCO's objects cannot be copied into a worker."""
-        return Problem, self.key
+        return Problem, (*self.key, self.call_s)
 
     def __call__(self, x: Any) -> float:
+        time.sleep(self.call_s)
+        return self.value(x)
+
+    def value(self, x: Any) -> float:
         if self.function is None:
             import cocoex
 
@@ -54,7 +64,7 @@ class Problem:
         from cma.bbobbenchmarks import instantiate
 
         if self.key[0] < 100:
-            return self(x) - float(self.function.best_value())
+            return self.value(x) - float(self.function.best_value())
         function, least = instantiate(self.key[0], self.key[2])
         return float(function._evalfull(x)[1] - least)
 
@@ -80,18 +90,24 @@ def noisy_cma(problem: Problem, calls: int, seed: int, machines: int) -> Any:
     return search.mean
 
 
-def gaps_of_rival(method: str, problem: Problem, calls: int, seed: int, machines: int) -> list[float]:
-    """The gap of each call. pycma restarts with twice the population, and Optuna has COCO's bounds."""
+def gaps_of_rival(method: str, problem: Problem, budget: int, seed: int, machines: int) -> list[tuple[float, float]]:
+    """The calls or seconds spent after each call, and its gap.
+
+    pycma restarts with twice the population, and Optuna has COCO's bounds.
+    """
     import cma
     import optuna
 
-    gaps: list[float] = []
+    gaps: list[tuple[float, float]] = []
+    began_s = time.process_time()
 
     def f(x: Any) -> float:
-        gaps.append(problem.gap(x))
-        if len(gaps) >= calls or gaps[-1] < TARGETS[-1]:
+        calls = len(gaps) + 1
+        spent = time.process_time() - began_s + calls * problem.call_s / machines if problem.call_s else calls
+        gaps.append((spent, problem.gap(x)))
+        if spent >= budget or gaps[-1][1] < TARGETS[-1]:
             raise SpentError
-        return problem(x)
+        return problem.value(x)
 
     options = {"seed": seed, "verbose": -9, "verb_log": 0}
     with suppress(SpentError):
@@ -108,10 +124,10 @@ def gaps_of_rival(method: str, problem: Problem, calls: int, seed: int, machines
     return gaps
 
 
-def minimized(problem: Problem, calls: int, seed: int, hosts: int = 0, **flags: Any) -> Any:
+def minimized(problem: Problem, budget: int, seed: int, hosts: int = 0, **flags: Any) -> Any:
     """The point that rumormill returns. Each of the `hosts` is a process of its own, and joins with a ticket."""
     own: dict[str, Any] = {"workers": 1, "no_page": True}
-    run: dict[str, Any] = own | {"sigma": SIGMA, "seed": seed, "evaluations": calls} | flags
+    run: dict[str, Any] = own | {"sigma": SIGMA, "seed": seed, "seconds" if problem.call_s else "evaluations": budget} | flags
     if not hosts:
         return rumormill.minimize(problem, problem.x0, **run).x
     with TemporaryDirectory() as folder, chdir(folder), ThreadPoolExecutor(hosts) as threads:
@@ -131,22 +147,28 @@ def last_gaps(method: str, problem: Problem, budgets: list[int], flags: dict[str
     if problem.key[0] > 100:
         return [problem.gap(noisy_cma(problem, calls, seed, machines)) for calls in budgets]
     gaps = gaps_of_rival(method, problem, max(budgets), seed, machines)
-    return [min(gaps[:calls]) for calls in budgets]
+    return [min(gap for spent, gap in gaps if spent <= budget) for budget in budgets]
 
 
 def main() -> None:
     method, suite, parameters = sys.argv[1], sys.argv[2], int(sys.argv[3])
     budgets, instances = ([int(number) for number in numbers.split(",")] for numbers in sys.argv[4:6])
     flags: dict[str, Any] = {name: int(value) for name, value in (pair.split("=") for pair in sys.argv[6:])}
+    call_ms = flags.pop("ms", 0)
+    # A core carries about four nodes, or twelve whose calls sleep. More would mostly wait for each other.
+    nodes_per_core = 12 if call_ms else 4
+    nodes = max(4, flags.get("hosts", flags.get("nodes", 1)))
+    at_once = max(1, (os.cpu_count() or 1) * (nodes_per_core if method == "rumormill" else nodes) // nodes)
     for instance in instances:
-        problems = [Problem(number, parameters, instance) for number in FUNCTIONS[suite]]
-        with ProcessPoolExecutor() as processes:
+        problems = [Problem(number, parameters, instance, call_ms / 1000) for number in FUNCTIONS[suite]]
+        with ProcessPoolExecutor(at_once) as processes:
             found = np.array(list(processes.map(partial(last_gaps, method, budgets=budgets, flags=flags), problems)))
         first = np.array([problem.gap(problem.x0) for problem in problems])
         for calls, gaps in zip(budgets, found.T, strict=True):
             score = 100 * np.mean(gaps[:, None] <= TARGETS)
             name = "hosts" if "hosts" in flags else method
-            cells = [name, flags.get("hosts", flags.get("nodes", 1)), suite, parameters, calls, instance, f"{score:.1f}"]
+            budget = f"{calls} s of {call_ms} ms" if call_ms else calls
+            cells = [name, flags.get("hosts", flags.get("nodes", 1)), suite, parameters, budget, instance, f"{score:.1f}"]
             print(*cells, np.sum(gaps > first), " ".join(f"{gap:.1g}" for gap in gaps), sep=",", flush=True)
 
 

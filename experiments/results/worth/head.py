@@ -1,15 +1,13 @@
 """Measures the CPU time that each member needs for a linear head, as one of separate processes. Prints CSV.
 
 Run it in the folder into which `../language/forward-only/write_data.py` has written the rows.
-`rival` as the program embeds the rows with transformers, and fits scikit-learn's logistic regression.
-With `--seconds`, it embeds only as many random training rows as that CPU time allows.
+`rival` as the program embeds the rows with transformers, and fits scikit-learn's logistic regression with a cross-validated penalty.
 """
 
 import argparse
 import csv
 import json
 import os
-import random
 import resource
 import subprocess
 import sys
@@ -34,8 +32,8 @@ def measure(args: argparse.Namespace, members: int, seed: int) -> list[float]:
     if args.decoder:
         template, words = CLASSIFIERS[args.task]
         flags += [f"--template={template}", "--labels=" + ",".join(f"{label}:{word}" for label, word in words.items())]
-        # Three epochs. Nodes that share two cores would reach the default time limit before.
-        flags += [f"--rounds={750 // members}"]
+        # The usual length. Nodes that share two cores would reach the default time limit before.
+        flags += ["--rounds=900"]
     before_s = children_s()
     init = [args.program, "init", f"--members={members}", "--method=spsa", f"--seed={seed}", "--lab"]
     subprocess.run([*init, *flags], check=True, capture_output=True)
@@ -56,9 +54,9 @@ def measure(args: argparse.Namespace, members: int, seed: int) -> list[float]:
     return [init_s, max(times_s[: members - args.liars]), json.loads(ended.stdout)["accuracy"]]
 
 
-def rival(args: argparse.Namespace, seed: int) -> list[float]:
+def rival(args: argparse.Namespace) -> list[float]:
     import torch
-    from sklearn.linear_model import LogisticRegression
+    from sklearn.linear_model import LogisticRegressionCV
     from sklearn.preprocessing import StandardScaler
     from transformers import AutoModel, AutoTokenizer
 
@@ -85,14 +83,9 @@ def rival(args: argparse.Namespace, seed: int) -> list[float]:
     train, test = (list(csv.DictReader(path.open())) for path in (args.train, args.test))
     began_s = time.process_time()
     test_x, test_y = embedded(test)
-    if args.seconds:
-        # The held-out rows show what a row costs. Their own time does not count.
-        row_s = (time.process_time() - began_s) / len(test)
-        train = random.Random(seed).sample(train, min(len(train), round(args.seconds / row_s)))
-        began_s = time.process_time()
     x, y = embedded(train)
     scaler = StandardScaler().fit(x)
-    head = LogisticRegression(C=0.01, max_iter=1000).fit(scaler.transform(x), y)
+    head = LogisticRegressionCV(Cs=[10 ** (-half / 2) for half in range(2, 9)], scoring="accuracy", max_iter=1000).fit(scaler.transform(x), y)
     accuracy = head.score(scaler.transform(test_x), test_y)
     return [0, time.process_time() - began_s, accuracy]
 
@@ -105,7 +98,6 @@ def main() -> None:
     parser.add_argument("--decoder", action="store_true", help="the model needs a template and the labels' words")
     parser.add_argument("--members", type=int, nargs="+", default=[1, 4])
     parser.add_argument("--liars", type=int, default=0)
-    parser.add_argument("--seconds", type=float, help="the rival's CPU time for its training rows")
     parser.add_argument("--seeds", type=int, nargs="+", default=[1])
     args = parser.parse_args()
     args.train, args.test = (Path(file(args.task, split)).resolve() for split in ("train", "test"))
@@ -115,8 +107,8 @@ def main() -> None:
             with tempfile.TemporaryDirectory() as folder:
                 os.chdir(folder)
                 os.environ["XDG_DATA_HOME"] = folder
-                init_s, cpu_s, accuracy = rival(args, seed) if args.program == "rival" else measure(args, members, seed)
-            program = "timed-rival" if args.seconds else Path(args.program).name
+                init_s, cpu_s, accuracy = rival(args) if args.program == "rival" else measure(args, members, seed)
+            program = Path(args.program).name
             case = f"{program},{args.model.name},{args.task},{members},{args.liars},{seed}"
             print(f"{case},{init_s:.1f},{cpu_s:.1f},{accuracy:.4f}", flush=True)
 
