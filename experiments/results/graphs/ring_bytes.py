@@ -1,4 +1,4 @@
-"""Runs a ring of separate hosts, and prints where their bytes go: python hosts.py PROGRAM HOSTS ROUNDS
+"""Runs a ring of separate hosts, and prints where their bytes go: python ring_bytes.py PROGRAM HOSTS ROUNDS
 
 All hosts get the first one's address. Linux's `ss` counts the bytes of each TCP connection, with their encryption.
 """
