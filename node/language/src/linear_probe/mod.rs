@@ -10,6 +10,7 @@
 mod classes;
 mod frozen;
 mod goal;
+mod penalty;
 mod probe;
 mod standardized;
 mod tokens;
