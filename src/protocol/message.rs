@@ -251,9 +251,6 @@ pub enum Request {
     /// What the voters of a run of an earlier release have said about its successor. The answer is
     /// a [`Response::Upgrade`].
     Upgrade,
-    /// Where the hosts at these places of the run's graph are. The answer is a
-    /// [`Response::Addresses`].
-    Hosts(Vec<u16>),
 }
 
 /// Why a node does not fit a run. Only its own user learns the details, because they may show its rows.

@@ -558,7 +558,6 @@ impl Pair {
             | Request::Finished(_)
             | Request::Listing { .. }
             | Request::Project { .. }
-            | Request::Hosts(_)
             | Request::Addresses => Response::Nothing,
             Request::History { from } => {
                 let from = usize::try_from(*from).unwrap_or(usize::MAX);

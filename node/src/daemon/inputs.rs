@@ -189,7 +189,6 @@ impl Daemon {
                 Response::Nothing
             }
             Ok(Request::Addresses) => self.peers.member_addresses(&self.protocol, &node),
-            Ok(Request::Hosts(places)) => self.peers.host_addresses(&self.protocol, &places),
             Ok(Request::Manifest) => {
                 self.reports.note_visitor(&self.protocol);
                 Response::Manifest(Box::new(self.protocol.manifest().clone()))

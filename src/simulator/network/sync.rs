@@ -130,7 +130,6 @@ impl<T: Trainer> Simulation<T> {
             | Request::Finished(_)
             | Request::Listing { .. }
             | Request::Project { .. }
-            | Request::Hosts(_)
             | Request::Addresses => Response::Nothing,
             Request::Founders => {
                 Response::Founders(self.protocol(other).state().founding().cloned())

@@ -18,24 +18,19 @@ const ADDRESSES_MAX: usize = 8;
 /// The number of peers that a host of a graph asks at a time.
 const ASKED_HOSTS: usize = 3;
 
-fn encoded(addresses: &[Multiaddr]) -> Vec<Vec<u8>> {
-    addresses.iter().take(ADDRESSES_MAX).map(Multiaddr::to_vec).collect()
-}
-
 impl Peers {
-    /// The addresses of the hosts at these `places` of the run's graph, as far as this node knows them.
-    pub(crate) fn host_addresses(&self, protocol: &Protocol, places: &[u16]) -> Response {
-        let Some(graph) = &protocol.manifest().graph else { return Response::Nothing };
-        let mut hosts = self.hosts(protocol, graph);
-        let asked = places.iter().filter_map(|place| hosts.remove(&usize::from(*place)));
-        Response::Addresses(asked.map(|(node, addresses)| (node, encoded(&addresses))).collect())
-    }
-
     /// The addresses of the run's nodes, as far as this node knows them.
     ///
     /// Each asker gets a different order. Otherwise all would have the same few neighbors, and lose
     /// them together.
     pub(crate) fn member_addresses(&self, protocol: &Protocol, asker: &NodeId) -> Response {
+        let encoded = |addresses: &[Multiaddr]| -> Vec<Vec<u8>> {
+            addresses.iter().take(ADDRESSES_MAX).map(Multiaddr::to_vec).collect()
+        };
+        if let Some(graph) = &protocol.manifest().graph {
+            let hosts = self.hosts(protocol, graph).into_values();
+            return Response::Addresses(hosts.map(|(node, all)| (node, encoded(&all))).collect());
+        }
         let is_meant = |node: &NodeId| {
             if protocol.is_started() {
                 protocol.state().roster().origin(node).is_some()
@@ -69,21 +64,20 @@ impl Peers {
             run.founders.count()
         };
         let lacks_links = self.links.len() < target.min(members.saturating_sub(1));
-        let places = self.sought_places(protocol);
-        let (request, asked): (Request, Vec<NodeId>) = if !places.is_empty() {
-            // Hosts pass on all that they hear, so a few suffice.
-            let mut connected: Vec<NodeId> = self.connected.iter().copied().collect();
-            connected.sort_by_cached_key(|_| random_bytes());
-            connected.truncate(ASKED_HOSTS);
-            (Request::Hosts(places), connected)
-        } else if run.graph.is_none() && run.is_private() && lacks_links {
-            (Request::Addresses, self.links.keys().copied().collect())
-        } else {
-            return;
+        let asked: Vec<NodeId> = match run.graph {
+            Some(_) if self.lacks_edges(protocol) || self.lacks_hosts(protocol) => {
+                // Each answer has all hosts, so a few suffice.
+                let mut connected: Vec<NodeId> = self.connected.iter().copied().collect();
+                connected.sort_by_cached_key(|_| random_bytes());
+                connected.truncate(ASKED_HOSTS);
+                connected
+            }
+            None if run.is_private() && lacks_links => self.links.keys().copied().collect(),
+            _ => Vec::new(),
         };
         for node in asked {
             let Some(peer) = peer_of(node) else { continue };
-            self.asked_addresses.insert(node, network.request(peer, request.encode()));
+            self.asked_addresses.insert(node, network.request(peer, Request::Addresses.encode()));
         }
     }
 

@@ -4,7 +4,7 @@
 //! addresses that they hear, and ask until they know one for each place. Only then do they close the
 //! connections over which these have come.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
 use libp2p::Multiaddr;
@@ -47,24 +47,6 @@ impl Peers {
     pub(super) fn lacks_hosts(&self, protocol: &Protocol) -> bool {
         let graph = protocol.manifest().graph.as_ref();
         graph.is_some_and(|graph| self.hosts(protocol, graph).len() + 1 < graph.names.len())
-    }
-
-    /// The places of the run's graph that have no address here, or an edge without a link.
-    pub(super) fn sought_places(&self, protocol: &Protocol) -> Vec<u16> {
-        let Some(graph) = &protocol.manifest().graph else { return Vec::new() };
-        let here = graph.place_of(&protocol.id());
-        let known = self.hosts(protocol, graph);
-        let unknown =
-            (0..graph.names.len()).filter(|place| *place != here && !known.contains_key(place));
-        let sought: BTreeSet<usize> = unknown.chain(self.unlinked_edges(protocol, graph)).collect();
-        sought.into_iter().map(|place| place as u16).collect()
-    }
-
-    /// The places of the neighbors in the run's graph that have no link.
-    pub(super) fn unlinked_edges(&self, protocol: &Protocol, graph: &Graph) -> Vec<usize> {
-        let is_linked = |place| self.links.keys().any(|node| graph.place_of(node) == place);
-        let neighbors = graph.neighbors(graph.place_of(&protocol.id())).map(|(place, _)| place);
-        neighbors.filter(|place| !is_linked(*place)).collect()
     }
 
     /// Whether this host would have a connection with another one, if that ran.

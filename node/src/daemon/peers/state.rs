@@ -216,8 +216,9 @@ impl Peers {
 
     /// Whether an edge of this node in the run's graph has no link.
     pub(super) fn lacks_edges(&self, protocol: &Protocol) -> bool {
-        let graph = protocol.manifest().graph.as_ref();
-        graph.is_some_and(|graph| !self.unlinked_edges(protocol, graph).is_empty())
+        let Some(graph) = &protocol.manifest().graph else { return false };
+        let is_linked = |place| self.links.keys().any(|node| graph.place_of(node) == place);
+        !graph.neighbors(graph.place_of(&protocol.id())).all(|(place, _)| is_linked(place))
     }
 
     /// Tells the user about a failure, unless that was said before.
