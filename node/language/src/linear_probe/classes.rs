@@ -29,8 +29,9 @@ impl Classes {
         head: &LinearHead,
     ) -> Classes {
         let count = *classes as u16;
+        let features = head.standardization.features().len();
         let penalty = match head.rows {
-            Some(rows) => Penalty::for_rows(rows.get()),
+            Some(rows) => Penalty::of_classifier(features, rows.get()),
             None => Penalty::quadratic(RELEASED_L2),
         };
         Classes { count, penalty, train: train.labels.clone(), held_out: test.labels.clone() }

@@ -7,9 +7,6 @@
 /// three tasks of `experiments/results/worth`.
 const SLOPE: f64 = 200.0;
 
-/// Below this length, a classifier's penalty is a plain weight decay, so that it is smooth at zero.
-const KNEE: f64 = 0.5;
-
 /// A weight decay of `l2` up to the length `knee`, and a straight line beyond.
 #[derive(Clone, Copy)]
 pub(super) struct Penalty {
@@ -29,9 +26,10 @@ impl Penalty {
         Penalty { l2, knee: f64::INFINITY }
     }
 
-    /// That of a classifier with this number of training rows.
-    pub(super) fn for_rows(rows: usize) -> Penalty {
-        Penalty { l2: SLOPE / KNEE / rows as f64, knee: KNEE }
+    /// That of a classifier with this number of features and of training rows. Near zero, it is the
+    /// prior that gives a logit a variance of 1.
+    pub(super) fn of_classifier(features: usize, rows: usize) -> Penalty {
+        Penalty { l2: features as f64 / rows as f64, knee: SLOPE / features as f64 }
     }
 
     pub(super) fn divided_by(self, divisor: f64) -> Penalty {
@@ -60,7 +58,8 @@ mod tests {
 
     #[test]
     fn a_classifiers_penalty_grows_like_the_length_of_long_weights() {
-        let values = [0.25, 0.5, 1.0, 4.0].map(|length| at(Penalty::for_rows(200), length));
+        let penalty = Penalty::of_classifier(400, 200);
+        let values = [0.25, 0.5, 1.0, 4.0].map(|length| at(penalty, length));
         assert_eq!(values, [[0.0625, 0.5], [0.25, 1.0], [0.75, 1.0], [3.75, 1.0]]);
         assert_eq!(at(Penalty::quadratic(2.0), 4.0), [16.0, 8.0]);
     }
