@@ -8,10 +8,9 @@
 //! | `instruction`, maybe `input` or `context`, and `output` or `response` (Alpaca, Dolly) | the user gives instruction and input, the assistant answers |
 //! | `text` | no conversation, but a text of which every token counts |
 //!
-//! A row's `system` is the first message, and its `history` has earlier questions and answers. Of
-//! `chosen` and `rejected`, the first is the answer. Keys may have capitals. Everything else that a
-//! message has, such as `tool_calls` or `reasoning_content`, reaches the chat template, with its keys
-//! in their order. The model does not learn messages with a `weight` of 0.
+//! A row's `system` is the first message, and its `history` has earlier questions and answers. Of `chosen` and `rejected`, the first is
+//! the answer. Keys may have capitals. Everything else that a message has, such as `tool_calls` or `reasoning_content`, reaches the chat template, with its keys in their order. The model does not
+//! learn messages with a `weight` of 0.
 //!
 //! The first line of the table that fits counts. All other keys are columns, which a reward can read. In the dataset, a
 //! row is the [`Example`] as JSON.

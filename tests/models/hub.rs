@@ -90,12 +90,8 @@ impl Hub {
         for file in ["run.toml", "run.key"] {
             let _ = std::fs::remove_file(self.home.path(file));
         }
-        self.run("init --members 1", revision, variables, code)
-    }
-
-    /// Runs a command that begins with these `words`.
-    fn run(&self, words: &str, revision: &str, variables: &[(&str, &str)], code: i32) -> Ended {
-        let line = format!("{words} --data reviews.tsv --tokens 16 --weights hub:a/b{revision}");
+        let line =
+            format!("init --members 1 --data reviews.tsv --tokens 16 --weights hub:a/b{revision}");
         let mut command = self.home.command(&line);
         for (name, _) in
             std::env::vars_os().filter(|(name, _)| name.to_string_lossy().starts_with("HF_"))
@@ -168,20 +164,5 @@ fn a_private_model_arrives_once_access_is_granted() {
     let hub = Hub::new("config.json", &[Fault::Hidden]);
     let revision = format!("@{COMMIT}");
     assert!(hub.init(&revision, &[], 1).stderr.contains("needs a valid token"));
-    // Other programs share the cache, and may have taken the refusal for an absent file.
-    let absent = hub.home.path(&format!("hf/hub/models--a--b/.no_exist/{COMMIT}"));
-    std::fs::create_dir_all(&absent).unwrap();
-    std::fs::write(absent.join("config.json"), "").unwrap();
     hub.init(&revision, &[], 0);
-}
-
-#[test]
-#[ignore = "longer: takes a few seconds"]
-fn the_template_for_tools_is_downloaded_and_exported() {
-    let hub = Hub::new("", &[]);
-    let template = "{{ tools }}";
-    std::fs::write(hub.home.path("model-1/tool_use.jinja"), template).unwrap();
-    hub.run("local --nodes 2 --method spsa --rounds 8 --export out", "", &[], 0);
-    let exported = hub.home.path("out/additional_chat_templates/tool_use.jinja");
-    assert_eq!(std::fs::read_to_string(exported).unwrap(), template);
 }

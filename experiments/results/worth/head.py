@@ -32,9 +32,11 @@ def measure(args: argparse.Namespace, members: int, seed: int) -> list[float]:
     if args.decoder:
         template, words = CLASSIFIERS[args.task]
         flags += [f"--template={template}", "--labels=" + ",".join(f"{label}:{word}" for label, word in words.items())]
+        # The usual length. Nodes that share two cores would reach the default time limit before.
+        flags += ["--rounds=900"]
     before_s = children_s()
     init = [args.program, "init", f"--members={members}", "--method=spsa", f"--seed={seed}", "--lab"]
-    subprocess.run([*init, *flags, *args.flags], check=True, capture_output=True)
+    subprocess.run([*init, *flags], check=True, capture_output=True)
     init_s = children_s() - before_s
     Path("liar.toml").write_text(Path("run.toml").read_text() + '\n[faults]\nkind = "sign-flip"\n')
     nodes = []
@@ -42,8 +44,7 @@ def measure(args: argparse.Namespace, members: int, seed: int) -> list[float]:
         command = [args.program, "node", "--no-page", "--no-mdns", f"--data-dir={node}", f"--peer=127.0.0.1:{PORT}"]
         command += [f"--listen=/ip4/127.0.0.1/tcp/{PORT + node}"]
         command += ["--run=liar.toml"] if node >= members - args.liars else []
-        with (args.logs / f"{args.task}-{seed}-{node}.log").open("w") as log:
-            nodes.append(subprocess.Popen(command, stdout=log, stderr=log))
+        nodes.append(subprocess.Popen(command, stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL))
     times_s = []
     for process in nodes:
         before_s = children_s()
@@ -98,23 +99,17 @@ def main() -> None:
     parser.add_argument("--members", type=int, nargs="+", default=[1, 4])
     parser.add_argument("--liars", type=int, default=0)
     parser.add_argument("--seeds", type=int, nargs="+", default=[1])
-    parser.add_argument("--rows", type=int, default=4000, help="the number of training rows")
-    parser.add_argument("--logs", type=lambda path: Path(path).absolute(), default=".", help="a folder for the nodes' output")
-    parser.add_argument("--flags", nargs=argparse.REMAINDER, default=[], help="further flags of `init`")
     args = parser.parse_args()
-    lines = Path(file(args.task, "train")).read_text().splitlines(keepends=True)
-    args.train = Path("train.csv")
-    args.test = Path(file(args.task, "test")).resolve()
-    print("program,model,task,rows,members,liars,seed,init_cpu_s,cpu_s,accuracy")
+    args.train, args.test = (Path(file(args.task, split)).resolve() for split in ("train", "test"))
+    print("program,model,task,members,liars,seed,init_cpu_s,cpu_s,accuracy")
     for members in [1] if args.program == "rival" else args.members:
         for seed in args.seeds:
             with tempfile.TemporaryDirectory() as folder:
                 os.chdir(folder)
-                args.train.write_text("".join(lines[: 1 + args.rows]))
                 os.environ["XDG_DATA_HOME"] = folder
                 init_s, cpu_s, accuracy = rival(args) if args.program == "rival" else measure(args, members, seed)
             program = Path(args.program).name
-            case = f"{program},{args.model.name},{args.task},{args.rows},{members},{args.liars},{seed}"
+            case = f"{program},{args.model.name},{args.task},{members},{args.liars},{seed}"
             print(f"{case},{init_s:.1f},{cpu_s:.1f},{accuracy:.4f}", flush=True)
 
 

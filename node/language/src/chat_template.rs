@@ -87,9 +87,8 @@ impl ChatTemplate {
         let mut call = Message::new(ASSISTANT, "");
         call.more.insert(CALLS.into(), serde_json::from_str(calls).expect("valid JSON"));
         let messages = [Message::new("user", "?"), call];
-        let shows_call = |template: &ChatTemplate| {
-            template.render(&messages, false).map(|text| text.contains("the_tool"))
-        };
+        let shows_call =
+            |own: &ChatTemplate| own.render(&messages, false).map(|text| text.contains("the_tool"));
         if shows_call(&self) == Ok(false) {
             self.needs_null_content = true;
             self.needs_null_content = shows_call(&self) == Ok(true);

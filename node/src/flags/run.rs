@@ -50,7 +50,7 @@ flags! {
         #[arg(long, visible_alias = "max-steps", conflicts_with = "seconds")]
         rounds: Option<u64>,
         /// Time limit, including preparations. The wait for the first friends does not count [default: none; for language
-        /// models two minutes, or the time of 100 gradients if that is longer, but none for a classifier's linear head]
+        /// models two minutes, or the time of 100 gradients if that is longer]
         #[arg(long)]
         seconds: Option<f64>,
         /// With --minimize: the width of probes, for parameters without their own. It should make a clear difference to the number

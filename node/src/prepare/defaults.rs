@@ -364,13 +364,7 @@ const LANGUAGE_GRADIENTS_MIN: f64 = 100.0;
 
 /// The time limit of a run in which a gradient of each member takes `gradient_s`.
 pub(super) fn time_limit_s(asked: &RunDescription, run: &Prepared, gradient_s: f64) -> Option<f64> {
-    let is_open = match &run.spec {
-        // The head of a classifier has a known length, and needs all its rows.
-        ModelSpec::Language(spec) if run.spec.is_linear_probe() => spec.task.predicts(),
-        ModelSpec::Language(_) => true,
-        _ => false,
-    };
-    let is_open = is_open && asked.rounds.is_none();
+    let is_open = matches!(run.spec, ModelSpec::Language(_)) && asked.rounds.is_none();
     let gradients = run.manifest.costly().map_or(LANGUAGE_GRADIENTS_MIN, |it| it.rounds.into());
     asked.seconds.or(is_open.then(|| LANGUAGE_S.max(gradients * gradient_s)))
 }

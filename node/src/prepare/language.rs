@@ -12,7 +12,6 @@ use crate::config::gradient::GradientChoice;
 #[cfg(not(feature = "language"))]
 use crate::config::hub::ABSENT;
 use crate::config::inputs::Inputs;
-use crate::console::span;
 #[cfg(feature = "language")]
 use {
     crate::config::busy::busy,
@@ -32,23 +31,6 @@ const FITTED_TOKENS_MAX: usize = 2048;
 /// A new run is refused if a larger share of its texts' tokens is unknown.
 #[cfg(feature = "language")]
 const UNKNOWN_SHARE_MAX: f64 = 0.5;
-
-/// Adapters gain on a linear head only with time for forward passes over this number of rows.
-pub(crate) const ADAPTER_ROWS_MIN: f64 = 16_000.0;
-
-/// What the user is told if probes of adapters have too little time. The run has `limit_s` on each of
-/// its `machines`, and a row's forward pass takes `row_s`.
-pub(super) fn short_time_warning(limit_s: f64, machines: usize, row_s: f64) -> Option<String> {
-    let needed_s = (ADAPTER_ROWS_MIN * row_s / machines as f64).ceil();
-    (limit_s < needed_s).then(|| {
-        format!(
-            "warning: adapters need about {} of probes to gain on a linear head, and get {}; raise --seconds, or use \
-             --stages head",
-            span(needed_s),
-            span(limit_s.ceil())
-        )
-    })
-}
 
 /// The bytes of the safetensors files in the folder of `--weights`. `None` if it is no folder.
 pub fn folder_bytes(inputs: &Inputs) -> Option<u64> {
@@ -228,16 +210,4 @@ pub(super) fn check_tokenizer(_: &dyn Objective) -> Result<()> {
 #[cfg(not(feature = "language"))]
 pub fn objective(_: &Inputs, _: &LanguageSpec, _: &Dataset) -> Result<Arc<dyn Objective>> {
     bail!(ABSENT)
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn adapters_with_too_little_time_say_how_much_they_need() {
-        let warning = short_time_warning(120.0, 1, 0.03).unwrap();
-        assert!(warning.contains(&span(480.0)) && warning.contains(&span(120.0)), "{warning}");
-        assert_eq!(short_time_warning(120.0, 4, 0.03), None);
-    }
 }

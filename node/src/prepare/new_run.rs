@@ -255,14 +255,6 @@ impl RunDescription {
             let left_s = (limit_s - done_s - again_s - end_s).max(0.0);
             let most_s = left_s * EVALUATION_SHARE / (1.0 + EVALUATION_SHARE);
             run.limit_time(limit_s, done_s, again_s + end_s + most_s.min(all_s * turns.max(1.0)));
-            if run.spec.has_input_adapters()
-                && let Some((limit_s, row_s)) =
-                    run.manifest.time_limit_s().zip(run.held_out_row_s())
-                && let Some(warning) =
-                    language::short_time_warning(limit_s, members.div_ceil(nodes), row_s)
-            {
-                say!("{warning}");
-            }
         }
         run.manifest = self.after_earlier_model(run.manifest)?;
         run.works()?;

@@ -126,12 +126,6 @@ impl Prepared {
         self.seconds(nodes).min(self.manifest.time_limit_s().unwrap_or(f64::INFINITY))
     }
 
-    /// The seconds of a forward pass of one row on all cores. `None` if the run has no time limit.
-    pub(crate) fn held_out_row_s(&self) -> Option<f64> {
-        let held_out = self.task.objective().ok()?.held_out_rows()?.max(1);
-        Some(self.evaluation_s? / held_out as f64)
-    }
-
     /// Gives the training what is left of `limit_s` after other work, and at least a tenth. Some of that work is
     /// done, and some is to come.
     pub(super) fn limit_time(&mut self, limit_s: f64, done_s: f64, coming_s: f64) {

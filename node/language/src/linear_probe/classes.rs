@@ -6,10 +6,13 @@ use rumormill_data::Dataset;
 use rumormill_model::objective::{LinearHead, Split};
 
 use super::goal::{Examples, Goal, Sums};
-use super::penalty::Penalty;
 use super::standardized::StandardizedHead;
 use crate::export::NewHead;
 use crate::kernel;
+
+/// The variance that the weights' prior gives a logit. The weight decay follows from that, the features
+/// and the training rows. It is fitted to the three tasks of `experiments/results/worth`.
+const LOGIT_VARIANCE: f64 = 4.0;
 
 /// The weight decay of a head that does not name its rows.
 const RELEASED_L2: f64 = 0.01;
@@ -18,7 +21,7 @@ const RELEASED_L2: f64 = 0.01;
 #[derive(Clone)]
 pub(super) struct Classes {
     count: u16,
-    penalty: Penalty,
+    l2: f64,
     train: Vec<u16>,
     held_out: Vec<u16>,
 }
@@ -29,18 +32,15 @@ impl Classes {
         head: &LinearHead,
     ) -> Classes {
         let count = *classes as u16;
-        let features = head.standardization.features().len();
-        let penalty = match head.rows {
-            Some(rows) => Penalty::of_classifier(features, rows.get()),
-            None => Penalty::quadratic(RELEASED_L2),
-        };
-        Classes { count, penalty, train: train.labels.clone(), held_out: test.labels.clone() }
+        let precision = head.standardization.features().len() as f64 / LOGIT_VARIANCE;
+        let l2 = head.rows.map_or(RELEASED_L2, |rows| precision / rows.get() as f64);
+        Classes { count, l2, train: train.labels.clone(), held_out: test.labels.clone() }
     }
 }
 
 impl Goal for Classes {
-    fn penalty(&self) -> Penalty {
-        self.penalty
+    fn l2(&self) -> f64 {
+        self.l2
     }
 
     fn add_examples(&self, row: u32, hidden: &[f32], head: &StandardizedHead, to: &mut Examples) {

@@ -4,14 +4,13 @@ use std::sync::Arc;
 
 use rumormill_model::objective::{Confusion, Split};
 
-use super::penalty::Penalty;
 use super::standardized::StandardizedHead;
 use crate::export::NewHead;
 
 /// What a head predicts from the kept results of a frozen model.
 pub(super) trait Goal: Send + Sync {
-    /// The penalty on the head's weights.
-    fn penalty(&self) -> Penalty;
+    /// The head's weight decay.
+    fn l2(&self) -> f64;
 
     /// Adds what the head learns from a training row.
     fn add_examples(&self, row: u32, kept: &[f32], head: &StandardizedHead, to: &mut Examples);

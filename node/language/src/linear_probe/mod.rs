@@ -10,7 +10,6 @@
 mod classes;
 mod frozen;
 mod goal;
-mod penalty;
 mod probe;
 mod standardized;
 mod tokens;

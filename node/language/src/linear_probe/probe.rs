@@ -15,7 +15,6 @@ use rumormill_model::params::{End, State, TensorSpec};
 use super::classes::Classes;
 use super::frozen::Frozen;
 use super::goal::{Examples, Goal, Sums};
-use super::penalty::{Decay, Penalty};
 use super::standardized::StandardizedHead;
 use super::tokens::NextTokens;
 use crate::folder::Folder;
@@ -37,7 +36,8 @@ struct OnBatch {
 pub struct LinearProbe {
     frozen: Arc<Frozen>,
     goal: Arc<dyn Goal>,
-    penalty: Penalty,
+    /// The head's weight decay.
+    l2: f64,
     head: StandardizedHead,
     /// The head's inputs and classes, without any rows.
     outline: Dataset,
@@ -91,7 +91,7 @@ impl LinearProbe {
             && load::answers(folder, spec, dataset, Answers::Words).is_ok();
         Ok(LinearProbe {
             frozen: Arc::new(frozen),
-            penalty: goal.penalty(),
+            l2: goal.l2(),
             goal,
             head,
             outline,
@@ -115,25 +115,23 @@ impl LinearProbe {
         self.earlier.is_none() && self.answers_in_words
     }
 
-    fn softmax(&self, train: Table, l2: f64) -> TableModel {
+    fn softmax(&self, train: Table) -> TableModel {
         let dataset = Arc::new(Dataset { train, ..self.outline.clone() });
-        TableModel::mlp(dataset, &[], l2)
+        TableModel::mlp(dataset, &[], self.l2)
     }
 
-    fn on(&self, state: &State, batch: &[u32]) -> OnBatch {
+    fn on(&self, batch: &[u32]) -> OnBatch {
         let mut examples = Examples::default();
         for (row, kept) in batch.iter().zip(self.frozen.results(Split::Train, batch)) {
             self.goal.add_examples(*row, &kept, &self.head, &mut examples);
         }
         let Examples { features, labels, offsets, fixed_loss } = examples;
         let count = labels.len();
-        let weights = self.outline.features * self.outline.classes;
-        let Decay { l2, offset } = self.penalty.at(&state.to_vec()[..weights]);
-        let softmax = self.softmax(table(self.outline.features, features, labels), l2);
+        let softmax = self.softmax(table(self.outline.features, features, labels));
         OnBatch {
             softmax: softmax.with_row_offsets(offsets),
             rows: (0..count as u32).collect(),
-            fixed_loss: fixed_loss / count as f64 + offset,
+            fixed_loss: fixed_loss / count as f64,
         }
     }
 
@@ -189,7 +187,7 @@ impl Objective for LinearProbe {
         batch: &[u32],
         scratch: &mut Scratch,
     ) -> Vec<f64> {
-        let OnBatch { softmax, rows, fixed_loss } = self.on(state, batch);
+        let OnBatch { softmax, rows, fixed_loss } = self.on(batch);
         let losses = softmax.losses(state, ends, &rows, scratch);
         losses.into_iter().map(|loss| loss + fixed_loss).collect()
     }
@@ -199,7 +197,7 @@ impl Objective for LinearProbe {
     }
 
     fn grads(&self, state: &State, batch: &[u32], out: &mut [f32], scratch: &mut Scratch) -> f64 {
-        let OnBatch { softmax, rows, fixed_loss } = self.on(state, batch);
+        let OnBatch { softmax, rows, fixed_loss } = self.on(batch);
         softmax.grads(state, &rows, out, scratch) + fixed_loss
     }
 
@@ -214,7 +212,7 @@ impl Objective for LinearProbe {
         if self.head.predicts_tokens() {
             return self.evaluate(state, Split::Train, rows.chunks(batch)).loss;
         }
-        let OnBatch { softmax, rows, .. } = self.on(state, rows);
+        let OnBatch { softmax, rows, .. } = self.on(rows);
         softmax.validation_loss(state, &rows, batch, scratch)
     }
 
@@ -247,8 +245,7 @@ impl Objective for LinearProbe {
     /// The penalty is meant for even classes. It would keep a rare one's logit too short to overcome its prior.
     fn balanced(&self, logit_offsets: Vec<f32>, gain: f64) -> Option<Arc<dyn Objective>> {
         let outline = Dataset { logit_offsets, ..self.outline.clone() };
-        let penalty = self.penalty.divided_by(gain);
-        Some(Arc::new(LinearProbe { outline, penalty, ..self.clone() }))
+        Some(Arc::new(LinearProbe { outline, l2: self.l2 / gain, ..self.clone() }))
     }
 
     fn uncached_row_time(&self) -> Option<Duration> {
@@ -279,12 +276,12 @@ impl Objective for LinearProbe {
 
 impl BatchedProbes for LinearProbe {
     fn loss_changes(&self, state: &State, probes: PageProbes<'_>, threads: usize) -> Vec<f64> {
-        let OnBatch { softmax, rows, .. } = self.on(state, probes.batch);
+        let OnBatch { softmax, rows, .. } = self.on(probes.batch);
         softmax.loss_changes(state, PageProbes { batch: &rows, ..probes }, threads)
     }
 
     fn operations(&self) -> u64 {
-        let of_example = self.softmax(self.outline.train.clone(), 0.0).operations();
+        let of_example = self.softmax(self.outline.train.clone()).operations();
         of_example * self.frozen.model().predictions_per_row() as u64
     }
 }

@@ -9,7 +9,6 @@ use std::sync::Arc;
 use rumormill_model::objective::{LinearHead, Split};
 
 use super::goal::{Examples, Goal, Sums};
-use super::penalty::Penalty;
 use super::standardized::StandardizedHead;
 use crate::export::NewHead;
 use crate::kernel;
@@ -31,8 +30,8 @@ impl NextTokens {
 }
 
 impl Goal for NextTokens {
-    fn penalty(&self) -> Penalty {
-        Penalty::quadratic(L2)
+    fn l2(&self) -> f64 {
+        L2
     }
 
     fn add_examples(&self, _row: u32, kept: &[f32], head: &StandardizedHead, to: &mut Examples) {

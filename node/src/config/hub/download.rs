@@ -27,9 +27,6 @@ const OPTIONAL: [&str; 5] = [
     "generation_config.json",
 ];
 
-/// The folder of a model's cache that has an empty file for each one that the model lacks.
-const ABSENT: &str = ".no_exist";
-
 /// How long the hub may be silent, unless `HF_HUB_DOWNLOAD_TIMEOUT` says otherwise.
 const SILENCE_S: u64 = 20;
 
@@ -138,11 +135,7 @@ impl Hub {
         Ok(folder)
     }
 
-    /// A file without which the model is useless. The cache's word that it is absent does not count,
-    /// since a refusal may have left it there.
     fn needed(&mut self, commit: &str, name: &str) -> Result<PathBuf> {
-        // Usually there is no such marker.
-        let _ = std::fs::remove_file(self.folder.join(ABSENT).join(commit).join(name));
         self.file(commit, name)?.with_context(|| format!("it has no {name}"))
     }
 
@@ -226,7 +219,7 @@ impl Hub {
     /// Where the cache has a file. `None` if the model lacks it.
     fn file(&mut self, commit: &str, name: &str) -> Result<Option<PathBuf>> {
         let [path, absent] =
-            ["snapshots", ABSENT].map(|kind| self.folder.join(kind).join(commit).join(name));
+            ["snapshots", ".no_exist"].map(|kind| self.folder.join(kind).join(commit).join(name));
         if !path.exists() && !absent.exists() {
             let download =
                 |runtime: &_, repository: &_| download(runtime, repository, commit, name, &path);

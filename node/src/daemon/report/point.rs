@@ -18,8 +18,7 @@ pub struct Point {
     /// Mean loss over the held-out rows.
     #[serde(rename = "eval/loss")]
     pub loss: f64,
-    /// Share of the held-out rows that are classified correctly. A black box and a small sample
-    /// have NaN, which files leave out.
+    /// Share of the held-out rows that are classified correctly. A black box and a small sample have NaN, which files leave out.
     #[serde(rename = "eval/accuracy", default = "no_accuracy", skip_serializing_if = "is_nan")]
     pub accuracy: f64,
     /// The held-out rows that were evaluated, unless these are all.

@@ -126,14 +126,12 @@ pub(super) fn announce(plan: &LocalPlan) {
         None => format!("takes about {} and ", span(seconds)),
     };
     let time = head_time(plan).unwrap_or(time);
-    // The rounds of a frozen model become quick once its hidden states are cached. So it is not
-    // known yet how many fit into a time limit.
-    let has_open_rounds = manifest.spsa.is_some()
-        && matches!(prepared.spec, ModelSpec::Language(_))
-        && manifest.time_limit_s().is_some();
+    // The rounds of a frozen model become quick once its hidden states are cached, so their number is not known yet.
+    let has_open_rounds =
+        manifest.spsa.is_some() && matches!(prepared.spec, ModelSpec::Language(_));
     let sent = if has_open_rounds {
         format!("{:.1} kB per round", per_round / 1e3)
-    } else if seconds > 3600.0 && !prepared.spec.is_linear_probe() {
+    } else if seconds > 3600.0 {
         format!("{:.1} MB per hour", sent * 3600.0 / seconds / 1e6)
     } else {
         format!("{:.1} MB", sent / 1e6)

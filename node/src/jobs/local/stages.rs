@@ -18,7 +18,7 @@ use crate::console::{refuse_if, span};
 use crate::description::language::Stages;
 use crate::driver::Remote;
 use crate::member::directory::home;
-use crate::prepare::language::{ADAPTER_ROWS_MIN, folder_bytes, is_head_on_new_decoder};
+use crate::prepare::language::{folder_bytes, is_head_on_new_decoder};
 
 /// The head gets time for this many forward passes over up to [`HEAD_ROWS`] training rows and all
 /// held-out ones, and [`HEAD_ROUNDS_S`] for its start and its rounds.
@@ -26,7 +26,9 @@ const HEAD_PASSES: f64 = 1.3;
 const HEAD_ROWS: usize = 4000;
 const HEAD_ROUNDS_S: f64 = 60.0;
 
-/// Adapters are worth a run of their own only if it has more than a few minutes.
+/// Adapters are worth a run of their own only with time for forward passes over this number of rows,
+/// and only if that is more than a few minutes.
+const ADAPTER_ROWS_MIN: f64 = 16_000.0;
 const ADAPTER_MIN_S: f64 = 300.0;
 
 /// The exit codes of a run that was stopped, and of one whose model has got worse.
@@ -45,7 +47,7 @@ impl HeadCost {
     fn of(plan: &LocalPlan) -> Option<HeadCost> {
         let prepared = &plan.prepared;
         let held_out = prepared.task.objective().ok()?.held_out_rows()?.max(1);
-        let row_s = prepared.held_out_row_s()?;
+        let row_s = prepared.evaluation_s? / held_out as f64;
         let rows = prepared.task.population.min(HEAD_ROWS) + held_out;
         Some(HeadCost { row_s, all_s: HEAD_PASSES * rows as f64 * row_s + HEAD_ROUNDS_S })
     }
